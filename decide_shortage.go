@@ -112,9 +112,14 @@ func (g *nodeGroup) resumesAt() instant {
 
 // isSoldOut reports whether the last create for the slot of n was refused for a shortage or a quota.
 func (n *node) isSoldOut() bool {
-	cause := n.failedCause
-	if n.isLive() {
-		cause = cmp.Or(n.setback, n.lastFailure)
-	}
+	cause := n.latestCause()
 	return n.lease == "" && (cause == OutOfCapacity || cause == QuotaReached)
+}
+
+// latestCause returns the cause of the last failure or refusal in the slot of n.
+func (n *node) latestCause() FailureCause {
+	if n.isLive() {
+		return cmp.Or(n.setback, n.lastFailure)
+	}
+	return n.failedCause
 }

@@ -22,7 +22,8 @@ const (
 	HeldListening Hold = "listening"
 
 	// HeldUnheard means that the machines may be those of another service. It ends when one of them
-	// has reported three times in a row, or with [Controller.Claim].
+	// has reported three times in a row, or with [Controller.Claim]. Without package phonehome, no
+	// machine reports, so each move of the store needs a claim.
 	HeldUnheard Hold = "unheard"
 
 	// HeldOutdated means that the store is old, and that the machines are not as it has them. Put the

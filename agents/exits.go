@@ -16,6 +16,7 @@ import (
 // AutoExits is the value of [Config.MaxExits] that replaces a machine only if it is to blame for the exits of its agent.
 //
 // With a spec that has yet to work, a machine fails at the third exit in 30 minutes, so a bad image halts its rollout.
+// An agent that has connected is excused once: for two more minutes, or like any other if agents of different ages began to exit together.
 // Any other agent may keep exiting for ten minutes. Its machine then fails if at least half of the other agents work.
 // If they exit too, the cause probably lies outside, and only one machine is replaced as a test. The others follow
 // once a new agent has worked for 15 minutes.
@@ -36,19 +37,24 @@ func (t *term) mayExitAgain(m *machine, exitCount int) bool {
 	switch {
 	case t.config.MaxExits != AutoExits:
 		return exitCount < t.config.MaxExits
-	case m.specHasWorked:
+	case m.specHasWorked, m.memo.Connected: // outlastsExit decides.
 		return !m.shim.rest.isLast
 	}
 	return exitCount < exits.Limit
 }
 
+// isCompared reports whether the exits of an agent are judged by those of the others.
+func (m *machine) isCompared() bool { return m.specHasWorked || m.exits.IsPresumedGood() }
+
 // outlastsExit counts the exit of an agent that is about to start again, and reports whether it still may.
 func (t *term) outlastsExit(m *machine, exitCount int, now time.Time) bool {
 	r := &m.shim.rest
-	if m.specHasWorked && exitCount > 0 && !r.isCounted {
+	if t.config.MaxExits == AutoExits && exitCount > 0 && !r.isCounted {
 		r.isCounted = true
 		m.exits.Add(t.clock)
 		t.compareExits(now)
+		failsTrial := !m.specHasWorked && exitCount >= exits.Limit && !m.exits.IsExcused()
+		r.isLast = r.isLast || failsTrial
 	}
 	return !r.isLast
 }
@@ -60,6 +66,7 @@ func (t *term) compareExits(now time.Time) {
 	}
 	g := exits.Group{IsFilling: t.coming > 0, Tolerance: exitTolerance, Test: t.exitTest.present}
 	var compared []*machine
+	var candidates []exits.Candidate
 	for _, index := range t.group.Slots() {
 		m := t.bySlot[index]
 		if m == nil {
@@ -70,12 +77,18 @@ func (t *term) compareExits(now time.Time) {
 		if !hasRun || !m.node.IsReady() {
 			continue
 		}
-		entry := exits.Machine{Record: &m.exits, Attempt: m.key.Attempt, IsSpared: t.paused}
+		entry := exits.Machine{Record: &m.exits, Attempt: m.key.Attempt}
 		if m.listed.state.isOnline() && !m.shim.rest.lasts {
 			entry.WellFor = now.Sub(m.startedAt)
 		}
 		g.Machines = append(g.Machines, entry)
 		compared = append(compared, m)
+		candidates = append(candidates, exits.Candidate{Record: &m.exits, ReadyAt: m.node.ReadyAt, HasServed: m.memo.Connected,
+			SpecHasWorked: m.specHasWorked, WellFor: entry.WellFor})
+	}
+	exits.ReviewSpells(candidates, t.clock)
+	for i, m := range compared {
+		g.Machines[i].IsSpared = t.paused || !m.isCompared()
 	}
 	for _, v := range g.Judge(t.clock) {
 		m := compared[v.Index]
@@ -87,7 +100,7 @@ func (t *term) compareExits(now time.Time) {
 
 // sharesExits reports whether a machine is kept because the other agents keep exiting too.
 func (m *machine) sharesExits() bool {
-	return m.exits.IsShared() && m.node.IsReady() && m.shim.last.phase == running
+	return m.isCompared() && m.exits.IsShared() && m.node.IsReady() && m.shim.last.phase == running
 }
 
 // countSharedExits leaves out the agents that seem to have recovered.

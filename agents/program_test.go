@@ -1,11 +1,15 @@
 package agents_test
 
 import (
+	"compress/gzip"
 	"errors"
+	"io"
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -158,5 +162,41 @@ func TestNoMachineGetsFilesThatTheStoreLacks(t *testing.T) {
 		require.Equal(w.t, []string{"a"}, w.storedVersions())
 		w.run(time.Minute)
 		require.NoError(w.t, w.stats().Err)
+	})
+}
+
+func TestFilesThatGitIgnoresStayOnlyUntilAnEdit(t *testing.T) {
+	dir := t.TempDir()
+	write := func(name, text string) {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
+	}
+	write(".gitignore", "key")
+	write("key", "secret")
+	write("app", "1")
+	require.NoError(t, exec.Command("git", "init", "-q", dir).Run())
+	earlier, err := archive.Pack(os.DirFS(dir), nil)
+	require.NoError(t, err)
+
+	inWorld(t, agents.Config{Max: 1, Warm: 1}, func(w *world) {
+		deploy := func(files fs.FS) (machine p.ExternalKey, hasKey bool) {
+			w.start()
+			w.group.Boot, err = w.Process().Scaler.Ship(agents.Boot("agent"), agents.Program{Files: files})
+			require.NoError(w.t, err)
+			w.setImage("v1")
+			w.run(time.Hour)
+			require.Len(w.t, w.live(), 1)
+			plain, err := gzip.NewReader(w.download(w.live()[0]).Body)
+			require.NoError(w.t, err)
+			text, err := io.ReadAll(plain)
+			require.NoError(w.t, err)
+			return w.live()[0].Key, strings.Contains(string(text), "secret")
+		}
+		first, hasKey := deploy(earlier)
+		require.True(w.t, hasKey)
+		same, _ := deploy(os.DirFS(dir))
+		require.Equal(w.t, first, same)
+		write("app", "2")
+		_, hasKey = deploy(os.DirFS(dir))
+		require.False(w.t, hasKey)
 	})
 }

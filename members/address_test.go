@@ -122,7 +122,7 @@ func TestANeededMachineThatGetsNoAddressSaysSo(t *testing.T) {
 		assert.Equal(w.t, machine.OrderWait, w.answerTo("w-0").Order)
 
 		first := w.Machines()[0].Key
-		w.pass(15*minute, report)
+		w.pass(35*minute, report)
 		assert.Zero(w.t, w.LiveKey(first))
 		assert.Contains(w.t, w.told, `w: its machines wait for the group "head", which has no machine up`)
 	}, needing("head", 1), needing("w", 1, "head"))

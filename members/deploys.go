@@ -10,6 +10,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/format/archive"
+	"github.com/swactor/provisioning/internal/format/checkout"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/group"
 )
@@ -21,6 +22,8 @@ type deploys struct {
 
 	// archives has the files of programs if a manager stores them for many clusters. Otherwise it is nil, and they are in the memos.
 	archives archive.Source
+
+	files checkout.Packed // those of Own, which change if they are not settled yet
 
 	// requests counts the calls that have changed the memo, and storedRequests those whose change the store has.
 	requests, storedRequests uint64

@@ -186,3 +186,35 @@ func (de *deploys) sweepPrograms(ctx context.Context, c *provisioning.Controller
 	}
 	return nil
 }
+
+// ProgramDigest implements the root package's supervisor.
+func (de *deploys) ProgramDigest() string {
+	de.keeper.mu.Lock()
+	defer de.keeper.mu.Unlock()
+	if de.Own == nil {
+		return ""
+	}
+	return de.Own.Digest
+}
+
+// KeepStoredProgram implements the root package's supervisor. It takes the wanted program of the store for that of this keeper.
+// A group whose program cannot be read keeps its own, and beginProgram reports that.
+func (de *deploys) KeepStoredProgram(c *provisioning.Controller) {
+	memo, definitions, _ := programs.Read(c, de.ID)
+	wanted := definitions[memo.Wanted]
+	if wanted == nil {
+		return
+	}
+	var files *archive.Archive
+	if wanted.Files != "" {
+		var err error
+		if files, err = archive.Load(c, de.ID, wanted.Files); err != nil {
+			return
+		}
+	}
+	de.keeper.mu.Lock()
+	defer de.keeper.mu.Unlock()
+	if de.Own != nil {
+		de.Own = group.PackedOf(*wanted, files)
+	}
+}

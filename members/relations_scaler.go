@@ -88,6 +88,18 @@ func (rel *relations) DependentOf(m *machine.Machine) (worker provisioning.Logic
 	return worker
 }
 
+// AnyWorker implements [quorum.Keeper].
+func (rel *relations) AnyWorker() provisioning.LogicalNodeID {
+	for _, id := range slices.Sorted(maps.Keys(rel.peers)) {
+		if user := rel.peers[id]; user.relations.scaler != nil && rel.IsNeededBy(user.View) {
+			if working := user.relations.finishing(rel.controller.Driver()); working != nil {
+				return working[0]
+			}
+		}
+	}
+	return ""
+}
+
 // workerThatReliesOn returns "" if the scaler of this group has none.
 func (rel *relations) workerThatReliesOn(c *provisioning.Controller, server needs.Server) provisioning.LogicalNodeID {
 	needed := rel.readNeeds(c)

@@ -27,7 +27,7 @@ func TestSafeFillsInOnlyWhatIsUnset(t *testing.T) {
 	safe := service.Safe(given)
 	controller, err := p.NewController(safe)
 	require.NoError(t, err)
-	require.Equal(t, []p.NodeGroupSpec{{GroupID: "bare", Rollout: p.Rollout{Surge: 1}}, chosen}, controller.Shape().Groups)
+	require.Equal(t, p.GroupSpecs{{GroupID: "bare", Rollout: p.Rollout{Surge: 1}}, chosen}, controller.Shape().Groups)
 	require.NotNil(t, safe.OnEvent)
 	require.Zero(t, given.Shape.Groups[0].Rollout, "the caller's groups have changed")
 	require.Nil(t, service.Safe(p.ControllerConfig{}).Shape.Groups, "nil keeps the stored shape in force")

@@ -49,7 +49,9 @@ func TestAFailingProgramIsRestartedOrDrained(t *testing.T) {
 	t.Parallel()
 	withFleet(t, workers, func(s *site) {
 		s.edit("a", func(f *Fleet) { f.Spec.Command = "crash" })
-		t.Log(s.Ready(s.expect("a", condition.ProgramFails, 3)).Message)
+		message := s.Ready(s.expect("a", condition.ProgramFails, 3)).Message
+		require.Contains(t, message, "the action logs")
+		require.NotContains(t, message, "Manager.")
 		s.follow("a", "/restart=m")
 		s.expect("a", condition.ProgramFails, 3)
 		s.follow("a", "/drain=")

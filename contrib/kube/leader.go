@@ -13,6 +13,8 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
 	"github.com/swactor/provisioning/contrib/kube/internal/secretstore"
+	"github.com/swactor/provisioning/internal/conditions/wording"
+	"github.com/swactor/provisioning/internal/core/seam"
 	"github.com/swactor/provisioning/phonehome"
 )
 
@@ -111,7 +113,7 @@ func (f *Fleets) lead(ctx context.Context, store *secretstore.Store) error {
 		config.Backend = t.home.limited
 		config.Logs = t.home.logs
 	}
-	t.Manager, err = clusters.Open(life, config)
+	t.Manager, err = clusters.Open(seam.WithWording(life, wording.Kubectl), config)
 	if err != nil {
 		return err
 	}

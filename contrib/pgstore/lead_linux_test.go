@@ -106,7 +106,9 @@ func (f fixture) testImportAndDelete(t *testing.T) {
 	require.Equal(t, contents(t, file), contents(t, ReadOnly(f.pool, name)))
 	require.ErrorIs(t, ReadOnly(f.pool, name).Commit(ctx, nil), fs.ErrPermission)
 	require.ErrorIs(t, Delete(ctx, f.pool, name), ErrBilled)
-	leadOnce(t, f.config(t), config, converge)
+	leadOnce(t, f.config(t), config, func(c *provisioning.Controller, ctx context.Context) error {
+		return errors.Join(c.Claim(ctx), converge(c, ctx))
+	})
 	require.EqualValues(t, nodes, calls.Load(), "no machine is rented again")
 
 	leadOnce(t, f.config(t), config, (*provisioning.Controller).Teardown)
@@ -136,4 +138,37 @@ func TestStandbyReportsThatItCannotConnect(t *testing.T) {
 	ctx, stop := context.WithCancelCause(t.Context())
 	require.NoError(t, Lead(ctx, Config{Pool: poolAt(t, freePort(t)), Name: "a", OnError: stop}, cluster(1, nil), nil))
 	require.ErrorIs(t, context.Cause(ctx), syscall.ECONNREFUSED)
+}
+
+// The old process loses the store, and leads again only after a younger one has deployed and ended.
+func (f fixture) testOldStandby(t *testing.T) {
+	t.Parallel()
+	leadOnce(t, f.config(t), cluster(1, nil), converge)
+
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	config := f.config(t)
+	config.Lease = 4 * time.Second
+	config.OnError = func(error) {
+		leadOnce(t, f.config(t), cluster(3, nil), converge)
+	}
+	var terms []provisioning.Status
+	require.NoError(t, Lead(ctx, config, cluster(1, nil), func(term context.Context, c *provisioning.Controller) {
+		assert.NoError(t, converge(c, term))
+		if terms = append(terms, c.Status()); len(terms) == 1 {
+			f.set(t, "owner = 'another', expires = now()")
+			<-term.Done()
+			return
+		}
+		stop()
+	}))
+	require.Len(t, terms, 2)
+	require.Equal(t, 3, terms[1].Ready)
+	require.ErrorContains(t, terms[1].NotInForce, "began later")
+
+	leadOnce(t, f.config(t), cluster(1, nil), func(c *provisioning.Controller, ctx context.Context) error {
+		assert.NoError(t, converge(c, ctx))
+		assert.Equal(t, 1, c.Status().Ready, "a new process with the old code is a deploy")
+		return nil
+	})
 }

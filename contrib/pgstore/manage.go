@@ -72,6 +72,9 @@ func (s readOnly) Commit(context.Context, []provisioning.Record) error {
 // none. After a failure, call it again. If the old store is a backup with a mark, the new one
 // gets that mark; see [provisioning.Place].
 //
+// The new store is in another place, so its controller is held until a machine reports to it.
+// With a backend whose machines do not phone home, call [provisioning.Controller.Claim] once.
+//
 // It returns [provisioning.ErrInUse] if the new store has other records or an owner,
 // [ErrEmpty] if the old one has no records, and the errors of [Open].
 func Import(ctx context.Context, pool *pgxpool.Pool, name string, from provisioning.Store) error {

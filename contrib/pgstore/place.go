@@ -36,7 +36,9 @@ func (s *Store) readPlace(ctx context.Context) (place provisioning.Place, err er
 	if err == nil && mayReadSystem {
 		err = s.db.row(ctx, timeout, systemSQL, nil, &system)
 	}
-	place.Location = fmt.Sprintf("%q in PostgreSQL (system %d, database %d, table %d)", s.config.Name, system, database, table)
+	const location = "%q in PostgreSQL (system %d, database %d, table %d)"
+	place.Location = fmt.Sprintf(location, s.config.Name, system, database, table)
+	place.PartialLocation = fmt.Sprintf(location, s.config.Name, 0, database, table)
 	return place, err
 }
 

@@ -43,7 +43,7 @@ func TestADumpHasAnotherPlaceAndAReplicaTheSame(t *testing.T) {
 	require.Equal(t, place, placeOf(t, poolAt(t, standby.port), "fleet"))
 
 	standby.exec("REVOKE EXECUTE ON FUNCTION pg_control_system() FROM PUBLIC")
-	require.Contains(t, placeOf(t, poolAt(t, standby.port, "&user=service"), "fleet").Location, "system 0")
+	require.Equal(t, place.PartialLocation, placeOf(t, poolAt(t, standby.port, "&user=service"), "fleet").Location)
 }
 
 func TestImportKeepsTheMarkOfABackup(t *testing.T) {

@@ -65,6 +65,7 @@ func TestStore(t *testing.T) {
 		t.Run("starts no call after a suspension", f.testSuspension)
 		t.Run("is imported and deleted '; --", f.testImportAndDelete)
 		t.Run("ends an idle controller with the lease", f.testIdleController)
+		t.Run("keeps a deploy from an old standby", f.testOldStandby)
 		t.Run("gives running calls time", f.testHandOver)
 		t.Run("is not led if it is corrupt", f.testCorrupt)
 	})

@@ -20,7 +20,7 @@ const usage = `usage: sshfleet COMMAND [flags]
   plan -shape FILE             print what would change with this file
   status                       print what every slot does, and why
   explain SLOT                 print the details of one slot
-  resume                       go on after fleet.db was restored from a backup,
+  resume                       go on after fleet.db was moved or restored,
                                and end the claims that it does not know
   teardown                     end all claims
   claims                       list the claims on all hosts and their owners

@@ -47,6 +47,13 @@ func Boot(boot provisioning.BootSpec, digest string, setup []string) (provisioni
 	return boot, nil
 }
 
+// WithDigest returns a copy of a result of [Boot] that installs another archive.
+func WithDigest(boot provisioning.BootSpec, digest string) provisioning.BootSpec {
+	boot.Env = maps.Clone(boot.Env)
+	boot.Env[filesVariable] = digest
+	return boot
+}
+
 // DigestOf returns the digest of the archive that a boot installs, or "".
 func DigestOf(boot provisioning.BootSpec) string {
 	if !ships(boot) { // the variable would be the user's own

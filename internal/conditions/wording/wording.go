@@ -18,13 +18,12 @@ const (
 	Operator Reader = iota
 	// GoService is the author of a program that uses clusters.Manager.
 	GoService
+	// Kubectl reads the status of an object, and asks for actions with annotations.
+	Kubectl
 )
 
-func (r Reader) choose(forOperator, forGoService string) string {
-	if r == GoService {
-		return forGoService
-	}
-	return forOperator
+func (r Reader) choose(forOperator, forGoService, forKubectl string) string {
+	return [...]string{Operator: forOperator, GoService: forGoService, Kubectl: forKubectl}[r]
 }
 
 // Setting is a key of provisiond's file, together with the field that has the same effect.
@@ -43,37 +42,38 @@ var (
 )
 
 // Name returns the key or the field.
-func (r Reader) Name(s Setting) string { return r.choose(s.key, s.field) }
+func (r Reader) Name(s Setting) string { return r.choose(s.key, s.field, "the setting "+s.field) }
 
-// Action is a command of provisiond, together with the function that has the same effect.
-type Action struct{ command, function string }
+// Action is a command of provisiond, together with the function and the step in Kubernetes that have the same effect.
+type Action struct{ command, function, inKubernetes string }
 
 // The actions that messages recommend.
 var (
-	Apply           = Action{"reload", "Manager.Apply"}
-	ConfirmProgram  = Action{"reload", "members.ConfirmProgram"}
-	Restart         = Action{"restart", "members.Restart"}
-	RestartTogether = Action{"restart -together", "members.RestartTogether"}
-	Retry           = Action{"retry", "members.Retry"}
+	Apply           = Action{"reload", "Manager.Apply", "an edit of the object"}
+	ConfirmProgram  = Action{"reload", "members.ConfirmProgram", "the action confirm-program"}
+	Restart         = Action{"restart", "members.Restart", "the action restart"}
+	RestartTogether = Action{"restart -together", "members.RestartTogether", "the action restart-together"}
+	Retry           = Action{"retry", "members.Retry", "the action retry"}
 )
 
 // Do names an action on a group, in a form that can follow "use" or "with". It is either the command in quotation marks, as in
 // "provisiond retry web", or the function.
 func (r Reader) Do(a Action, group string) string {
-	return r.choose(fmt.Sprintf(`"provisiond %s %s"`, a.command, group), a.function)
+	return r.choose(fmt.Sprintf(`"provisiond %s %s"`, a.command, group), a.function, a.inKubernetes)
 }
 
 // ApplyToEditedGroup is like [Reader.Do] with [Apply], for a message that does not know which group has been edited.
 func (r Reader) ApplyToEditedGroup() string {
-	return r.choose(r.Do(Apply, "GROUP")+" for the group that you have edited", Apply.function)
+	return r.choose(r.Do(Apply, "GROUP")+" for the group that you have edited", Apply.function, Apply.inKubernetes)
 }
 
 // EndRest names what ends the rest of a gang, in a form that can follow "until".
-func (r Reader) EndRest() string { return r.choose("a retry", "you call members.EndRest") }
+func (r Reader) EndRest() string { return r.choose("a retry", "you call members.EndRest", "a retry") }
 
 // Logs begins a sentence about the logs of a slot or a group. A verb such as "shows" follows it.
 func (r Reader) Logs(slotOrGroup string) string {
-	return r.choose(fmt.Sprintf(`The command "provisiond logs %s"`, slotOrGroup), fmt.Sprintf("The log of %s (see Logs.Read)", slotOrGroup))
+	return r.choose(fmt.Sprintf(`The command "provisiond logs %s"`, slotOrGroup), fmt.Sprintf("The log of %s (see Logs.Read)", slotOrGroup),
+		fmt.Sprintf("The log of %s (see the action logs)", slotOrGroup))
 }
 
 // Minute is the layout of a time at which something is tried again.

@@ -15,6 +15,8 @@
 //     a trial.
 //  6. Nothing is evidence against the machines of a cluster that is held until it hears them. After that hold they get as long
 //     again to report, but at most five minutes.
+//  7. Only a report ends an outage that is blamed on the service, even if the machines that it has cut off are gone. Until
+//     then, the new machines of their clusters count as cut off too.
 //
 // The backends pass each report to a [Hearing], and the controllers carry out its verdicts. All clusters of a manager share
 // one. This file has the locks and reads the clock, and the others are pure.
@@ -82,7 +84,7 @@ func (h *Hearing) Join(run Run, describe func() Cluster, stored *Memo) (leave fu
 	joined := &member{describe}
 	h.members[run] = joined
 	if stored != nil {
-		h.outage.resume(*stored, time.Now())
+		h.outage.resume(run, *stored, time.Now())
 		h.surveyedAt = time.Time{}
 	}
 	return func() {

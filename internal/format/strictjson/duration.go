@@ -33,17 +33,31 @@ func parseDuration(text string) (time.Duration, error) {
 	if days := daysForm.FindStringSubmatch(text); days != nil {
 		return addDays(days[1], cmp.Or(days[2], "0"))
 	}
-	return time.ParseDuration(text)
+	return parseUnits(text)
+}
+
+var (
+	errTooLong = errors.New("the duration is too long")
+	unitsForm  = regexp.MustCompile(`^(\d+(\.\d+)?([nuµμm]s|[smh]))+$`)
+)
+
+// parseUnits is [time.ParseDuration], which has the same error for a text that is too long as for one that is none.
+func parseUnits(text string) (time.Duration, error) {
+	length, err := time.ParseDuration(text)
+	if err != nil && unitsForm.MatchString(text) {
+		return 0, errTooLong
+	}
+	return length, err
 }
 
 func addDays(days, rest string) (time.Duration, error) {
-	hours, daysErr := time.ParseDuration(days + "h")
-	length, restErr := time.ParseDuration(rest)
+	hours, daysErr := parseUnits(days + "h")
+	length, restErr := parseUnits(rest)
 	if err := errors.Join(daysErr, restErr); err != nil {
 		return 0, err
 	}
 	if hours > (math.MaxInt64-length)/24 {
-		return 0, errors.New("the duration is too long")
+		return 0, errTooLong
 	}
 	return 24*hours + length, nil
 }

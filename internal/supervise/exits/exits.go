@@ -1,5 +1,5 @@
 // Package exits decides whether a machine is to blame for a command that keeps exiting, although its spec has worked.
-// The keeper of package members and the scaler of package agents share it. It is pure.
+// trial.go has the rule for a spec that has not. The keeper of package members and the scaler of package agents share it. It is pure.
 //
 // A command exits if the disk of its machine is full, but also if a database outside the cluster is down. A new machine
 // cures the first, whereas the second would cost a group all its machines within a minute. The other machines show
@@ -77,6 +77,9 @@ type Record struct {
 	lastGap  time.Duration // between the last two exits
 	isNews   bool          // the last exit has not been judged
 	isShared bool
+
+	spell      spell
+	wasExcused bool // an earlier spell has used the excuse of trial.go
 }
 
 // Add notes an exit. Leave out one that has a known excuse.
@@ -85,6 +88,7 @@ func (r *Record) Add(now time.Time) {
 	r.all.add(now)
 	r.own.add(now)
 	r.isNews = true
+	r.addToSpell(now)
 }
 
 // KeepsExiting reports whether the command has reached the limit, and has not lasted for ProofTime since.

@@ -10,8 +10,10 @@ import (
 const (
 	// HearingTime is how long the service waits after the deadline for silent machines that may have succeeded before it.
 	HearingTime = 5 * time.Minute
-	// PowerOffDelay is how long a machine that can end its own bill leaves that to the service.
+	// PowerOffDelay is how long a machine that can end its own bill leaves that to the service; see Overtime.
 	PowerOffDelay = time.Hour
+	// longestKeep is a night. Beyond that, running a task again is cheaper than waiting for the service.
+	longestKeep = 16 * time.Hour
 
 	defaultStop = 2 * time.Minute
 	// releaseTime allows for the calls that drain and destroy a machine.
@@ -23,6 +25,15 @@ const (
 // StopTime returns the time from SIGTERM to SIGKILL at the end of a run. stop is the setting of the group, or 0.
 func StopTime(stop time.Duration) time.Duration { return cmp.Or(max(stop, 0), defaultStop) }
 
+// Overtime returns how long a machine waits for the service once its command has been stopped at the deadline. One that has
+// outputs to deliver keeps them for as long again as the task may take.
+func Overtime(maxDuration time.Duration, hasOutputs bool) time.Duration {
+	if !hasOutputs {
+		return PowerOffDelay
+	}
+	return min(max(maxDuration, PowerOffDelay), longestKeep)
+}
+
 // Bound has the settings that limit the bill of one run. Restarts and successors are not among them, because a slot has one
 // machine at a time, and the deadline is that of the run.
 type Bound struct {
@@ -30,6 +41,7 @@ type Bound struct {
 	MaxDuration time.Duration // no limit unless it is positive
 	Stop        time.Duration // see StopTime
 	KeepFor     time.Duration
+	HasOutputs  bool
 	Sidecars    []SidecarBound
 }
 
@@ -46,7 +58,7 @@ func (b Bound) MachineHours() (hours float64, isBounded bool) { return b.hoursWi
 // UnattendedMachineHours also holds if the service ends for good, provided that the machines can end their own bill.
 // A machine that has never reached the service counts from its boot, so it gets bootTime more.
 func (b Bound) UnattendedMachineHours() (hours float64, isBounded bool) {
-	return b.hoursWith(PowerOffDelay + bootTime)
+	return b.hoursWith(Overtime(b.MaxDuration, b.HasOutputs) + bootTime)
 }
 
 // hoursWith adds hours, because a sum of durations could overflow.

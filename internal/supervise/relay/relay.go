@@ -62,7 +62,7 @@ func CallerOf(ctx context.Context) *Caller {
 	return new(Caller)
 }
 
-// BadgeVariable holds the signed key and cluster of a machine in its script.
+// BadgeVariable holds the signed key, spec and cluster of a machine in its script.
 const BadgeVariable = "cluster_badge"
 
 // Forgotten is a request with a valid credential from a machine that the backend does not know.

@@ -12,10 +12,11 @@ import (
 	"pgregory.net/rapid"
 )
 
+// The command has never served, so it gets no excuse.
 func TestProp_OnlyThreeExitsInHalfAnHourFailAMachine(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		v := NewPlain(&View{Settings: Settings{Needs: []provisioning.NodeGroupID{"head"}}})
-		v.Machines = []*machine.Machine{{Node: machine.Node{Entry: machine.Entry{State: machine.Up}, Scripted: true, WasReady: true}}}
+		v.Machines = []*machine.Machine{{Node: machine.Node{Entry: machine.Entry{State: machine.Up}, Scripted: true, WasReady: true, Unproven: true}}}
 		v.Hear(v.Machines[0], machine.Report{})
 		var exits []clock.Instant
 		for range 8 {

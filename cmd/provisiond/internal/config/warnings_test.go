@@ -111,9 +111,10 @@ func TestAValueThatMisleadsGetsAWarning(t *testing.T) {
 func TestACloudConfigThatIsNotYAMLGetsAWarning(t *testing.T) {
 	dir := t.TempDir()
 	for text, want := range map[string]string{
-		"#cloud-config\npackages: [git\n":                          "^9: groups.ci.userDataFile: is not valid YAML",
-		"#cloud-config\nwrite_files: [{content: !!binary aGk=}]\n": "^$",
-		"#!/bin/sh\n[ -e x ] || echo: [\n":                         "^$",
+		"#cloud-config\npackages: [git\n":                           "^9: groups.ci.userDataFile: is not valid YAML",
+		"#cloud-config\nwrite_files: [{content: !!binary <KEY>}]\n": "is not valid YAML",
+		"#cloud-config\nwrite_files: [{content: !!binary aGk=}]\n":  "^$",
+		"#!/bin/sh\n[ -e x ] || echo: [\n":                          "^$",
 	} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "setup"), []byte(text), 0o600))
 		assert.Regexp(t, want, warningsOf(t, dir, inGroup("userDataFile: setup")...), text)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/core"
+	"github.com/swactor/provisioning/internal/core/seam"
 )
 
 // ErrUnclaimed takes the place of [provisioning.ErrUnclaimed], whose remedy is for a Go program.
@@ -17,8 +18,13 @@ var ErrUnclaimed = errors.New("the machines may be those of another service, bec
 	`If no other service has the machines, run "provisiond resume -force", and then give this command again`)
 
 // storeTeardown stores nothing that a person would have to release, because a teardown cannot be taken back.
+// While the controller still listens for the machines it stores nothing either, and leaves that to awaitTeardown.
 func storeTeardown(ctx context.Context, c *provisioning.Controller) error {
-	if !c.Status().TearingDown && core.Root.WhyNoTeardown(c) != nil {
+	switch err := core.Root.WhyNoTeardown(c); {
+	case c.Status().TearingDown:
+	case errors.Is(err, seam.ErrListening):
+		return nil
+	case err != nil:
 		return ErrUnclaimed
 	}
 	if err := c.Driver().Teardown(ctx); err != nil {

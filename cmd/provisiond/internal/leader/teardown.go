@@ -26,6 +26,9 @@ func (l *Leader) TearDown(ctx context.Context, t *Term) error {
 	if l.TearsDown() {
 		return nil
 	}
+	if err := core.Root.AwaitListening(ctx, t.Controller); err != nil {
+		return fmt.Errorf("the store has moved, and no machine has reported yet; give the command again: %w", err)
+	}
 	// It is stored first. Otherwise only this process would know of it, and carry it out whenever it leads again.
 	if err := storeTeardown(ctx, t.Controller); err != nil {
 		return err

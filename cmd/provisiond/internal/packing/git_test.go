@@ -7,8 +7,10 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
 	"github.com/swactor/provisioning/cmd/provisiond/internal/fleettest"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/packing"
+	"github.com/swactor/provisioning/internal/format/checkout"
 )
 
 func TestGitignore(t *testing.T) {
@@ -26,20 +28,20 @@ func TestGitignore(t *testing.T) {
 		"* !dist/js":     "dist dist/js dist/js/app",
 		"* !.env":        ".env",
 	} {
-		for _, rule := range []packing.GitRule{packing.GitWherePresent, packing.GitRequired} {
+		for _, rule := range []checkout.GitRule{checkout.GitWherePresent, checkout.GitRequired} {
 			assert.Equal(t, want, shipped(t, packing.Source{Dir: dir, Git: rule, Ignore: strings.Fields(patterns)}), patterns)
 		}
 	}
 	put(t, dir, "new/deep/main new/deep/dist/x")
-	assert.Equal(t, "main", shipped(t, packing.Source{Dir: filepath.Join(dir, "new/deep"), Git: packing.GitRequired}))
-	below := packing.Source{Dir: filepath.Join(dir, "src"), Git: packing.GitRequired}
+	assert.Equal(t, "main", shipped(t, packing.Source{Dir: filepath.Join(dir, "new/deep"), Git: checkout.GitRequired}))
+	below := packing.Source{Dir: filepath.Join(dir, "src"), Git: checkout.GitRequired}
 	assert.Equal(t, "test.pem", shipped(t, below))
 	below.Private = []string{filepath.Join(dir, "src/test.pem")}
 	assert.Empty(t, shipped(t, below), "a secret stays even if git tracks it")
 
-	released, err := packing.Pack(t.Context(), packing.Source{Dir: dir, Git: packing.GitOff})
+	released, err := packing.Pack(t.Context(), packing.Source{Dir: dir, Git: checkout.GitOff})
 	require.NoError(t, err)
-	kept, err := packing.Pack(t.Context(), packing.Source{Dir: dir, Git: packing.GitWherePresent, Inherited: released.Digest()})
+	kept, err := packing.Pack(t.Context(), packing.Source{Dir: dir, Git: checkout.GitWherePresent, Inherited: released.Digest()})
 	require.NoError(t, err)
 	assert.Equal(t, released.Digest(), kept.Digest())
 	assert.Equal(t, []string{"dist", "lib/key", "new/deep/dist", "new/key.pem", "src/key.pem"}, kept.Exposed)
@@ -62,7 +64,7 @@ func TestByDefaultGitIsFollowedWhereverItHasASay(t *testing.T) {
 		put(t, dir, "a/app/key a/app/lib/key a/app/lib/main")
 		fleettest.Shell(t, dir, "ln -s a/app link; "+script)
 		for _, name := range []string{"a/app", "link"} {
-			assert.Equal(t, want, shipped(t, packing.Source{Dir: filepath.Join(dir, name), Git: packing.GitWherePresent}), script)
+			assert.Equal(t, want, shipped(t, packing.Source{Dir: filepath.Join(dir, name), Git: checkout.GitWherePresent}), script)
 		}
 	}
 }
@@ -73,14 +75,14 @@ func TestWithoutGitARepositoryShipsOnlyWhatAnEarlierReleaseHasDeployed(t *testin
 	fleettest.Shell(t, dir, "git init -q app")
 	t.Setenv("PATH", "")
 	for _, name := range []string{".", "app"} {
-		source := packing.Source{Dir: filepath.Join(dir, name), Git: packing.GitOff}
+		source := packing.Source{Dir: filepath.Join(dir, name), Git: checkout.GitOff}
 		released, err := packing.Pack(t.Context(), source)
 		require.NoError(t, err)
-		source.Git, source.Inherited = packing.GitWherePresent, released.Digest()
+		source.Git, source.Inherited = checkout.GitWherePresent, released.Digest()
 		assert.Contains(t, shipped(t, source), "main")
 		put(t, source.Dir, "new")
 		_, err = packing.Pack(t.Context(), source)
-		assert.ErrorIs(t, err, packing.ErrGit, name)
+		assert.ErrorIs(t, err, checkout.ErrGit, name)
 	}
 }
 
@@ -88,23 +90,23 @@ func TestAnExactNameShipsAGitDirectoryWhole(t *testing.T) {
 	dir := t.TempDir()
 	put(t, dir, "lib/main lib/key.pem src/main src/key.pem")
 	fleettest.Shell(t, dir, `for top in lib .; do (cd $top; git init -q; echo '*.pem' >.git/info/exclude; git add .; git commit -qm first); done`)
-	ship := func(git packing.GitRule, patterns string) string {
+	ship := func(git checkout.GitRule, patterns string) string {
 		return shipped(t, packing.Source{Dir: dir, Git: git, Ignore: strings.Fields(patterns)})
 	}
 	for _, name := range []string{".git", ".git/refs", "lib/.git"} {
-		assert.Equal(t, ship(packing.GitOff, "**/*.pem !"+name), ship(packing.GitWherePresent, "!"+name), name)
+		assert.Equal(t, ship(checkout.GitOff, "**/*.pem !"+name), ship(checkout.GitWherePresent, "!"+name), name)
 	}
-	assert.Contains(t, ship(packing.GitWherePresent, "!.git"), ".git/HEAD")
-	assert.NotContains(t, ship(packing.GitWherePresent, "!.git .git/config"), ".git/config")
-	assert.Equal(t, "lib lib/main src src/main", ship(packing.GitWherePresent, "* !src !lib"))
-	assert.NotContains(t, ship(packing.GitWherePresent, "!.*"), ".git/config", "a wildcard names nothing")
+	assert.Contains(t, ship(checkout.GitWherePresent, "!.git"), ".git/HEAD")
+	assert.NotContains(t, ship(checkout.GitWherePresent, "!.git .git/config"), ".git/config")
+	assert.Equal(t, "lib lib/main src src/main", ship(checkout.GitWherePresent, "* !src !lib"))
+	assert.NotContains(t, ship(checkout.GitWherePresent, "!.*"), ".git/config", "a wildcard names nothing")
 }
 
 func TestAnUpgradeKeepsAnArchiveWithAnEmptyGitDirectoryUntilAnEdit(t *testing.T) {
 	dir := t.TempDir()
 	put(t, dir, "main")
 	fleettest.Shell(t, dir, "git init -q")
-	source := packing.Source{Dir: dir, Git: packing.GitRequired, Ignore: []string{"!.gi?"}} // this still gives what "!.git" gave
+	source := packing.Source{Dir: dir, Git: checkout.GitRequired, Ignore: []string{"!.gi?"}} // this still gives what "!.git" gave
 	released, err := packing.Pack(t.Context(), source)
 	require.NoError(t, err)
 	source.Ignore, source.Inherited = []string{"!.git"}, released.Digest()
@@ -122,11 +124,11 @@ func TestNothingIsShippedIfGitCannotAnswer(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		put(t, dir, "a/app/key")
-		source := packing.Source{Dir: filepath.Join(dir, "a/app"), Git: packing.GitRequired}
+		source := packing.Source{Dir: filepath.Join(dir, "a/app"), Git: checkout.GitRequired}
 		require.Equal(t, "key", shipped(t, source), "there is nothing to follow")
 		fleettest.Shell(t, dir, script)
 		_, err := packing.Pack(t.Context(), source)
-		assert.ErrorIs(t, err, packing.ErrGit, script)
+		assert.ErrorIs(t, err, checkout.ErrGit, script)
 		assert.ErrorContains(t, err, want, script)
 	}
 }

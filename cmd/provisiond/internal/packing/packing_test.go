@@ -9,10 +9,12 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
 	"github.com/swactor/provisioning/cmd/provisiond/internal/config"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/fleettest"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/packing"
 	"github.com/swactor/provisioning/internal/format/archive"
+	"github.com/swactor/provisioning/internal/format/checkout"
 )
 
 func put(t *testing.T, dir, names string) {
@@ -50,7 +52,7 @@ func TestIgnore(t *testing.T) {
 		"* !.config **/key":  ".config .config/app",
 		"* !src/__pycache__": "src src/__pycache__ src/__pycache__/x",
 	} {
-		assert.Equal(t, want, shipped(t, packing.Source{Dir: dir, Git: packing.GitOff, Ignore: strings.Fields(patterns)}), patterns)
+		assert.Equal(t, want, shipped(t, packing.Source{Dir: dir, Git: checkout.GitOff, Ignore: strings.Fields(patterns)}), patterns)
 	}
 	for _, pattern := range []string{"", "!", "[", "![z-a]", "a\nb"} {
 		assert.Error(t, packing.CheckPattern(pattern), pattern)

@@ -72,7 +72,7 @@ func PlanUpdate(ctx context.Context, dir string, groups []provisioning.NodeGroup
 	return p, err
 }
 
-// Resume ends a pause, see [provisioning.ErrStoreRolledBack].
+// Resume ends the wait of a store that was restored or moved; see [provisioning.Hold].
 func Resume(ctx context.Context, dir string) error { return ask(ctx, dir, "resume", nil, new(any)) }
 
 // maxSocketPath is the maximum length of a socket path on both Linux and macOS.
@@ -171,7 +171,9 @@ func (ctl *Controller) commands() http.Handler {
 		}
 		return ctl.Host.PlanUpdate(shape)
 	})
-	handle("resume", func(r *http.Request) (any, error) { return nil, ctl.Host.Resume(r.Context()) })
+	handle("resume", func(r *http.Request) (any, error) {
+		return nil, errors.Join(ctl.Host.Claim(r.Context()), ctl.Host.Resume(r.Context()))
+	})
 	handle("teardown", func(*http.Request) (any, error) {
 		ctl.once.Do(func() { close(ctl.teardowns) })
 		return nil, nil

@@ -20,6 +20,10 @@ var blameScenarios = []scenario{
 	{name: "witness", program: loneServer, reach: fromReady(1, rentWitness), then: awaitWitness},
 	{name: "witnessed", program: loneServer, reach: fromReady(1, hearWitness), then: trustWitness},
 	{
+		name: "witnesses-are-refused", program: loneServer, trouble: soldOut,
+		reach: fromReady(1, refuseWitnesses), then: giveUpWithoutWitness, underWay: []string{"rent w/witness-0"},
+	},
+	{
 		name: "command-is-tested", program: loneServer, trouble: databaseIsDown,
 		reach: fromReady(1, beginExitTest("memo/members/w/state", `"exitTest"`)), then: keepExitTest, underWay: []string{"rent w-0 v1"},
 	},
@@ -68,6 +72,23 @@ func trustWitness(w *world) {
 	w.assert(!isGivenUp(), "the server is still within its tolerance")
 	w.await(15*time.Minute, "the server is given up", isGivenUp)
 	w.expectChanges()
+}
+
+func refuseWitnesses(w *world) {
+	w.cloud.suffer(soldOut)
+	w.network.connect(nil)
+	w.awaitRecord(time.Hour, "memo/provisioning/outage", `"refusals":5`)
+}
+
+// giveUpWithoutWitness expects that a restart does not begin the count of refusals anew.
+func giveUpWithoutWitness(w *world) {
+	w.network.connect(nil)
+	w.wait(time.Minute)
+	w.awaitRecord(time.Second, "memo/provisioning/outage", `"refusals":5`)
+	w.await(2*time.Hour, "the server is given up", func() bool {
+		server, _ := w.controller.Explain("w-0")
+		return server.Intent != p.Active || server.Attempt > 1
+	})
 }
 
 func (c *cloud) lacksDatabase() bool { return c.suffers(databaseIsDown) || c.suffers(allIsDown) }

@@ -108,6 +108,17 @@ var keeperScenarios = []scenario{
 		w.retire("w-0")
 	})},
 	{
+		name: "retired-while-held", program: quorumProgram, trouble: secondIsSick,
+		reach: fromReady(3, func(w *world) {
+			w.cloud.suffer(secondIsSick)
+			w.wait(2 * time.Minute)
+			w.controller.Deliver(p.Observation{Kind: p.AgentFailed, Node: "w-0", Attempt: w.keyOf("w-0").Attempt, Reason: "it crashes"})
+			w.retire("w-0")
+			w.awaitState(time.Second, `"retired":true`)
+		}),
+		then: func(w *world) { w.awaitState(time.Second, `"retired":true`) },
+	},
+	{
 		name: "turn-is-taken", program: quorumProgram, trouble: destroysFail,
 		reach: fromReady(3, func(w *world) {
 			w.cloud.suffer(destroysFail)

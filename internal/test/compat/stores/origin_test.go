@@ -12,6 +12,7 @@ import (
 	p "github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/phonehome"
 )
 
@@ -19,6 +20,8 @@ var (
 	original  = p.Place{Location: "production"}
 	elsewhere = p.Place{Location: "staging"}
 	backup    = p.Place{Location: "production", BackupMark: "monday"}
+
+	partlyKnown = p.Place{Location: "table of a system", PartialLocation: "table"}
 )
 
 // A placedStore has the same place in each world.
@@ -58,6 +61,15 @@ func homeProgram(home phonehome.Config) program {
 	}}
 }
 
+// standby is a program that has begun to wait for the store some time before any world begins.
+func standby(waited time.Duration, count int) program {
+	return program{open: func(w *world) process {
+		config := p.ControllerConfig{Backend: w.cloud, Shape: p.ClusterShape{RunID: run, Groups: []p.NodeGroupSpec{{GroupID: "w", Count: count}}}}
+		core.Root.HostOf(&config).StartedAt = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC).Add(-waited)
+		return w.openController(config)
+	}}
+}
+
 var otherHome = phonehome.Config{URL: "https://staging.test/home", Secret: home.Secret}
 
 var originScenarios = []scenario{
@@ -84,6 +96,10 @@ var originScenarios = []scenario{
 	{
 		name: "proven-move", program: manager.at(original), upgraded: new(manager.at(elsewhere)),
 		reach: proveMove, then: followProof, underWay: []string{"rent web/witness-0"},
+	},
+	{
+		name: "deployed-by-a-standby", program: standby(time.Hour, 3).at(partlyKnown), upgraded: new(standby(2*time.Hour, 1).at(p.Place{Location: "table"})),
+		reach: fromReady(3, stay), then: expectNoHold,
 	},
 	{name: "paused-and-restored", program: manager, reach: restoreDuringPause, then: keepPause},
 	{

@@ -85,6 +85,15 @@ var (
 )
 
 var repairScenarios = []scenario{
+	{
+		name: "removed-group-serves", program: threeWorkers, trouble: agentsAreSilent,
+		reach: fromReady(3, func(w *world) {
+			w.cloud.suffer(agentsAreSilent)
+			w.update(func(shape *p.ClusterShape) { shape.Group("w").GroupID = "next" })
+			w.wait(time.Minute)
+		}),
+		then: func(w *world) { w.expectKept(20*time.Minute, "w-0") },
+	},
 	{name: "revocable-drain", program: threeWorkers, reach: fromReady(3, drainInto(secondIsCutOff, `"revocableByCheck":true`)), then: keepSecond},
 	{
 		name: "maybe-drained", program: threeWorkers, reach: fromReady(3, drainInto(secondLosesAnswers, `"mayBeDrained":true`)),

@@ -31,7 +31,7 @@ var taskBugs = []judgedBug{
 	{bug{"a sidecar stays", "members/sizer.go",
 		"return sz.demandOfUsers()", "return group.Demand{Needs: true, IsDecided: true}"}, outlasted},
 	{bug{"a timer runs for too long", "members/internal/task/deadline.go",
-		"+ membership.PowerOffDelay", "+ 2*membership.PowerOffDelay"}, overBound},
+		"+ membership.Overtime(", "+ 2*membership.Overtime("}, overBound},
 	{bug{"the deadline is noticed late", "members/internal/task/time.go",
 		"t.hearing.HasRun(0, t.Now)", "t.hearing.HasRun(20*time.Minute, t.Now)"}, overBound},
 }

@@ -2,6 +2,7 @@ package basics_test
 
 import (
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"reflect"
 	"strings"
 	"testing"
@@ -123,6 +124,8 @@ func TestParseRetryPolicy(t *testing.T) {
 		OperationTimeouts: map[provisioning.OperationKind]time.Duration{provisioning.CreateLease: 90 * time.Second}}, policy)
 	for text, want := range map[string]string{
 		`{"drainTimeout": 3600}`:                  "with its unit",
+		`{"drainTimeout": "999999d"}`:             "too long",
+		`{"drainTimeout": "9999999h"}`:            "too long",
 		`{"drain_timeout": "6h"}`:                 `did you mean "drainTimeout"?`,
 		`{"operationTimeouts": {"Create": "1m"}}`: "operationTimeouts.Create",
 		`{"jitter": 2}`:                           "must be below 1",
@@ -131,6 +134,26 @@ func TestParseRetryPolicy(t *testing.T) {
 		require.ErrorIs(t, err, provisioning.ErrInvalidPolicy)
 		require.ErrorContains(t, err, want)
 	}
+}
+
+func TestAShareCanBeTooLarge(t *testing.T) {
+	require.ErrorContains(t, json.Unmarshal([]byte(`{"surge": 2000000000}`), new(provisioning.Rollout)), "too large")
+}
+
+func TestAGroupNeedsACountUnderAnyDecoder(t *testing.T) {
+	for _, decode := range []func([]byte, any) error{json.Unmarshal, func(text []byte, into any) error { return jsonv2.Unmarshal(text, into) }} {
+		var shape provisioning.ClusterShape
+		require.NoError(t, decode([]byte(`{"groups": [{"groupId": "w", "count": 0}, {"groupId": "x", "count": 2}]}`), &shape))
+		require.Equal(t, 2, shape.Group("x").Count)
+		for _, count := range []string{`"cuont": 3`, `"count": null`} {
+			err := decode([]byte(`{"groups": [{"groupId": "w", `+count+`}]}`), new(provisioning.ClusterShape))
+			require.ErrorAs(t, err, new(*provisioning.ShapeError))
+			require.ErrorContains(t, err, "count")
+		}
+	}
+	strict := json.NewDecoder(strings.NewReader(`{"groups": [{"groupId": "w", "count": 1, "shpae": {}}]}`))
+	strict.DisallowUnknownFields()
+	require.ErrorContains(t, strict.Decode(new(provisioning.ClusterShape)), "shpae", "the options of the decoder still hold")
 }
 
 func TestShareAcceptsNull(t *testing.T) {

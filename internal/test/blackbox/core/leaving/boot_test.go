@@ -142,7 +142,7 @@ func TestLookUpsThatNeverLeave(t *testing.T) {
 	w.Cloud.Script("w-1", provisioning.CreateLease, fakebackend.OKNoEndpoint())
 	w.OnCall = failing(provisioning.LookupEndpoint, "", fakebackend.Refuse())
 	w.setImage("v2")
-	w.run(69 * time.Minute)
+	w.run(89 * time.Minute)
 	require.Zero(t, w.Cloud.Destroyed("w-1"))
 	w.run(3 * time.Minute)
 	assert.Equal(t, 1, w.Cloud.Destroyed("w-1"))

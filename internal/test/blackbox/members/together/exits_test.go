@@ -67,6 +67,27 @@ func TestAnOutsideOutageCostsOneWorkerAtMost(t *testing.T) {
 	}
 }
 
+func TestAShortOutageAfterARolloutCostsNoWorker(t *testing.T) {
+	for _, outage := range []time.Duration{minute, 8 * minute} {
+		t.Run(outage.String(), func(t *testing.T) {
+			playWorkers(t, agents.Config{Max: 5, Warm: 5}, func(t *testing.T, w *world, first []*machine) {
+				w.Pass(30 * minute)
+				for w.deploy("w", "v2"); kept(first) > 0; {
+					w.Pass(minute)
+				}
+				w.Pass(3 * minute)
+				updated := w.Live("w-")
+				w.exitIf(always)
+				w.Pass(outage)
+				w.exitIf(never)
+				w.Pass(30 * minute)
+				assert.Equal(t, 5, kept(updated))
+				assert.False(t, w.halted())
+			})
+		})
+	}
+}
+
 func TestWithoutRestartsEachExitCostsItsMachine(t *testing.T) {
 	playWorkers(t, agents.Config{Max: 5, Warm: 5, MaxExits: -1}, func(t *testing.T, w *world, first []*machine) {
 		w.exitIf(always)

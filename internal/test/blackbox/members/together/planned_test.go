@@ -52,3 +52,23 @@ func TestABrokerComesBackWhileItWaits(t *testing.T) {
 		})
 	}
 }
+
+func TestASwitchoverWaitsForTheJobs(t *testing.T) {
+	database := func(w *world) {
+		w.Add("broker", 1, members.Quorum)
+		w.Script.HandsOver, w.Groups[0].Switchover, w.Groups[0].Leave = true, true, []string{"leave"}
+	}
+	inBothKindsOfQueue(t, database, 40*minute, func(w *world, j *job) {
+		old := w.In("broker")
+		w.deploy("broker", "v2")
+		w.Pass(2 * minute)
+		w.submit(20, 10*minute) // a full queue does not hold it for ever
+		w.Restart()
+		w.Pass(25 * minute)
+		require.Zero(w.T, old.Handovers, "the job still writes to the old primary")
+		w.Pass(25 * minute)
+		w.requireDone(j)
+		assert.True(w.T, old.GoneAt.After(j.doneAt))
+		assert.Equal(w.T, w.In("broker").Host, w.In("w-").Given)
+	})
+}

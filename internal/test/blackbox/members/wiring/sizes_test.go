@@ -95,7 +95,7 @@ func TestTheSizeIsStoredGuardedAndAwaited(t *testing.T) {
 }
 
 func TestEachOrderOfTheWiringGivesTheSameShape(t *testing.T) {
-	var want []provisioning.NodeGroupSpec
+	var want provisioning.GroupSpecs
 	for _, order := range []string{"dks", "dsk", "kds", "ksd", "sdk", "skd"} {
 		play(t, func(w *world) {
 			config := w.config(group("db", 3, "v1"), group("head", 1, "v1"), group("train", 2, "v1"), web)

@@ -1,7 +1,7 @@
 // This file asks git what it ignores and what it tracks. Only git knows all of that: the user's global patterns count,
 // and a tracked file is never ignored.
 
-package packing
+package checkout
 
 import (
 	"context"
@@ -14,13 +14,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"golang.org/x/text/unicode/norm"
-
-	"github.com/swactor/provisioning/cmd/provisiond/internal/statedir"
 )
 
-// ErrGit means that [Source.Git] cannot be followed.
+// ErrGit means that a [GitRule] cannot be followed.
 var ErrGit = errors.New("git cannot say what to ship")
 
 // GitRule says when to follow git, which is to leave out what it ignores, and to ship the dot files that it tracks.
@@ -36,20 +32,21 @@ const (
 	GitOff      GitRule = "off"
 )
 
-// pathSet ignores the form of accents, because git on macOS lists composed names for decomposed ones.
 type pathSet map[string]bool
-
-func (s pathSet) has(name string) bool { return s[norm.NFC.String(name)] }
 
 // addWithParents also adds the directories on the way to a path.
 func (s pathSet) addWithParents(name string) {
-	for name = norm.NFC.String(name); name != "." && !s[name]; name = path.Dir(name) {
+	for ; name != "." && !s[name]; name = path.Dir(name) {
 		s[name] = true
 	}
 }
 
-// checkout is git's view of a directory. The zero value tracks nothing, and ignores nothing.
-type checkout struct {
+// A View is git's view of a directory. The zero value tracks nothing, and ignores nothing.
+type View struct {
+	// ToNFC returns a name with composed accents, which is how git on macOS lists a decomposed one. If it is nil, git
+	// is asked for the names on the disk. It may then take a tracked file with an accent for an untracked one.
+	ToNFC func(name string) string
+
 	entered []string // the directories about which git was asked
 	tracked pathSet
 	// visible also has the untracked files that are not ignored. So a secret that appears after git's look counts as ignored.
@@ -58,9 +55,9 @@ type checkout struct {
 	ignored pathSet
 }
 
-// enter adds git's view of root, or of a repository below it, if the rule follows git there. The error wraps [ErrGit].
-func (c *checkout) enter(ctx context.Context, root, dir string, rule GitRule) error {
-	if rule == GitOff || statedir.Repository(filepath.Join(root, dir)) == "" {
+// Enter adds git's view of root, or of a repository below it, if the rule follows git there. The error wraps [ErrGit].
+func (c *View) Enter(ctx context.Context, root, dir string, rule GitRule) error {
+	if rule == GitOff || Repository(filepath.Join(root, dir)) == "" {
 		return nil
 	}
 	if len(c.entered) == 0 {
@@ -90,7 +87,7 @@ func (c *checkout) enter(ctx context.Context, root, dir string, rule GitRule) er
 // isItselfIgnored tells a directory that a pattern names from one that merely has no other files than ignored ones.
 func isItselfIgnored(ctx context.Context, dir string) (bool, error) {
 	dir, err := filepath.EvalSymlinks(dir)
-	if err != nil || isTopOfRepository(dir) {
+	if err != nil || IsTopOfRepository(dir) {
 		return false, err
 	}
 	_, err = runGit(ctx, filepath.Dir(dir), "check-ignore", "--quiet", "--no-index", "./"+filepath.Base(dir))
@@ -101,18 +98,18 @@ func isItselfIgnored(ctx context.Context, dir string) (bool, error) {
 }
 
 // read adds a directory below root, with its submodules and the other repositories in it.
-func (c *checkout) read(ctx context.Context, root, dir string) error {
-	visible, err := listFiles(ctx, filepath.Join(root, dir), "-t", "--cached", "--others")
+func (c *View) read(ctx context.Context, root, dir string) error {
+	visible, err := c.listFiles(ctx, filepath.Join(root, dir), "-t", "--cached", "--others")
 	if err != nil {
 		return err
 	}
 	for _, line := range visible {
 		tag, name, _ := strings.Cut(line, " ")
 		name = path.Join(dir, name)
-		if c.visible.addWithParents(name); tag != "?" {
-			c.tracked.addWithParents(name)
+		if c.visible.addWithParents(c.key(name)); tag != "?" {
+			c.tracked.addWithParents(c.key(name))
 		}
-		if name != dir && isTopOfRepository(filepath.Join(root, name)) {
+		if name != dir && IsTopOfRepository(filepath.Join(root, name)) {
 			if err := c.read(ctx, root, name); err != nil {
 				return err
 			}
@@ -122,20 +119,52 @@ func (c *checkout) read(ctx context.Context, root, dir string) error {
 	if len(visible) > 0 { // git 2.39 fails if it would have to name a directory above this one
 		options = append(options, "--directory")
 	}
-	ignored, err := listFiles(ctx, filepath.Join(root, dir), options...)
+	ignored, err := c.listFiles(ctx, filepath.Join(root, dir), options...)
 	for _, name := range ignored {
-		c.ignored[norm.NFC.String(path.Join(dir, name))] = true
+		c.ignored[c.key(path.Join(dir, name))] = true
 	}
 	return err
 }
 
-func isTopOfRepository(dir string) bool {
+// IsTopOfRepository reports whether a directory, and not a link to one, has a .git.
+func IsTopOfRepository(dir string) bool {
 	info, err := os.Lstat(dir)
-	return err == nil && info.IsDir() && statedir.Exists(filepath.Join(dir, ".git"))
+	return err == nil && info.IsDir() && hasGitDir(dir)
 }
 
-func listFiles(ctx context.Context, dir string, options ...string) ([]string, error) {
-	out, err := runGit(ctx, dir, append([]string{"ls-files", "-z", "--exclude-standard"}, options...)...)
+func hasGitDir(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, ".git"))
+	return err == nil
+}
+
+// Repository returns the top of the work tree that has an absolute path, or "". It does not need git.
+func Repository(dir string) string {
+	for {
+		if resolved, err := filepath.EvalSymlinks(dir); err == nil { // the directory may not exist yet
+			dir = resolved
+		}
+		if hasGitDir(dir) {
+			return dir
+		} else if dir == filepath.Dir(dir) {
+			return ""
+		}
+		dir = filepath.Dir(dir)
+	}
+}
+
+func (c *View) key(name string) string {
+	if c.ToNFC == nil {
+		return name
+	}
+	return c.ToNFC(name)
+}
+
+func (c *View) listFiles(ctx context.Context, dir string, options ...string) ([]string, error) {
+	arguments := append([]string{"ls-files", "-z", "--exclude-standard"}, options...)
+	if c.ToNFC == nil {
+		arguments = slices.Insert(arguments, 0, "-c", "core.precomposeUnicode=false")
+	}
+	out, err := runGit(ctx, dir, arguments...)
 	return strings.FieldsFunc(out, func(r rune) bool { return r == 0 }), err
 }
 
@@ -154,16 +183,18 @@ func runGit(ctx context.Context, dir string, arguments ...string) (string, error
 	return string(out), err
 }
 
-// covers reports whether git has a say about a path.
-func (c *checkout) covers(name string) bool {
+// Covers reports whether git has a say about a path.
+func (c *View) Covers(name string) bool {
 	return slices.ContainsFunc(c.entered, func(dir string) bool { return dir == "." || strings.HasPrefix(name, dir+"/") })
 }
 
-func (c *checkout) tracks(name string) bool { return c.tracked.has(name) }
+// Tracks reports whether a path is in the index, or is a directory on the way to one.
+func (c *View) Tracks(name string) bool { return c.tracked[c.key(name)] }
 
-func (c *checkout) ignores(name string, isDir bool) bool {
-	if name == "." || !c.covers(name) || c.visible.has(name) {
+// Ignores reports whether git leaves a path out.
+func (c *View) Ignores(name string, isDir bool) bool {
+	if name == "." || !c.Covers(name) || c.visible[c.key(name)] {
 		return false
 	}
-	return !isDir || c.ignored.has(name) || c.ignores(path.Dir(name), true)
+	return !isDir || c.ignored[c.key(name)] || c.Ignores(path.Dir(name), true)
 }
