@@ -95,7 +95,7 @@ func (m *Machine) SwitchOn() {
 
 // uptime gives each machine a clock of its own.
 func (m *Machine) uptime(at time.Time) time.Duration {
-	return time.Duration(at.UnixMilli()%1e10+123450*int64(m.Key.Attempt)) * time.Millisecond
+	return time.Duration(at.UnixMilli()%1e10+123450*int64(m.Key.Attempt%1000)) * time.Millisecond
 }
 
 // latency lets two in three reports travel for up to a second.
@@ -126,7 +126,7 @@ func (w *World[M]) rent(c fakebackend.Call) {
 
 func (w *World[M]) run(guest M) {
 	m := guest.machine()
-	time.Sleep(BootTime + time.Duration(m.Key.Attempt)*time.Millisecond) // so that the machines report in a fixed order
+	time.Sleep(BootTime + time.Duration(m.Key.Attempt%1000)*time.Millisecond) // so that the machines report in a fixed order
 	for _, listed := range w.Cloud.Machines() {
 		if listed.Key == m.Key {
 			w.Do(func() { m.Host = listed.Endpoint.Host })

@@ -93,7 +93,7 @@ func installAgents(w *world) {
 		m.Authorization = "Bearer " + home.Credential(req.Key)
 		host := &agentHost{world: w, key: req.Key, authorization: m.Authorization, script: "starting"}
 		go func() {
-			time.Sleep(time.Duration(req.Key.Attempt) * time.Millisecond) // or the scheduler would choose who gets a job
+			time.Sleep(time.Duration(req.Key.Attempt%1000) * time.Millisecond) // or the scheduler would choose who gets a job
 			for {
 				select {
 				case <-time.After(2 * reportInterval):

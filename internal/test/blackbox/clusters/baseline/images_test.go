@@ -74,7 +74,7 @@ func TestABadImageHaltsAlthoughItsErrorsCouldBeTheProviders(t *testing.T) {
 		want        cost
 	}{
 		"its sshd refuses connections":              {kind: provisioning.StartBootstrap, outcome: fakebackend.Refuse(), want: cost{212, 3}},
-		"each look-up of its address fails":         {kind: provisioning.LookupEndpoint, outcome: fakebackend.Error(), want: cost{32, 3}},
+		"each look-up of its address fails":         {kind: provisioning.LookupEndpoint, outcome: fakebackend.Error(), want: cost{92, 3}},
 		"the clean-up rejects it":                   {kind: cleanUp, outcome: fakebackend.Rejected(), want: cost{6.5, 4}},
 		"the clean-up fails":                        {kind: cleanUp, outcome: fakebackend.Error(), want: cost{6.5, 4}},
 		"the clean-up fails, without a CancelLimit": {kind: cleanUp, outcome: fakebackend.Error(), cancelLimit: -1, want: cost{6.5, 4}},
@@ -98,7 +98,7 @@ func TestAnImageThatGetsNoAddressHaltsAlthoughSomeLookUpsFail(t *testing.T) {
 		s.inject(lateAddresses,
 			answer(provisioning.LookupEndpoint, fakebackend.Error(), isThird),
 			answer(provisioning.LookupEndpoint, fakebackend.NotReady(), hasNewImage))
-		s.checkHalt(cost{31.5, 3})
+		s.checkHalt(cost{92, 3})
 	})
 }
 

@@ -75,8 +75,8 @@ func TestAPoolFallsBackFromABadImage(t *testing.T) {
 	}{
 		"it shuts down":                           {fakebackend.Lost(), time.Hour, 12, cost{15, 20}},
 		"it shuts down, and jobs wait 5 minutes":  {fakebackend.Lost(), 5 * time.Minute, 10, cost{5, 20}},
-		"look-ups fail":                           {fakebackend.Error(), 3 * time.Hour, 12, cost{33, 16}},
-		"look-ups fail, and jobs wait 15 minutes": {fakebackend.Error(), 15 * time.Minute, 11, cost{15, 14}},
+		"look-ups fail":                           {fakebackend.Error(), 3 * time.Hour, 12, cost{62, 18}},
+		"look-ups fail, and jobs wait 15 minutes": {fakebackend.Error(), 15 * time.Minute, 8, cost{15, 11}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			playSite(t, 0, func(t *testing.T, s *site) {

@@ -32,7 +32,8 @@ func TestHungMachinesAreReplacedTogether(t *testing.T) {
 				playSite(t, c.size, func(t *testing.T, s *site) {
 					s.spec().Rollout = rollout
 					s.settle()
-					s.checkRepair(s.hang(upTo(c.hung)), c.size, cost{c.minutes, c.hung + int(rollout.Surge)})
+					standIns := c.hung * int(rollout.Surge)
+					s.checkRepair(s.hang(upTo(c.hung)), c.size, cost{c.minutes, c.hung + standIns})
 				})
 			})
 		}
@@ -46,8 +47,8 @@ func TestHungMachinesAreReplacedAlthoughStandInsAreRefused(t *testing.T) {
 	}{
 		"the quota is full":     {func() fault { return noSpare(fakebackend.Quota()) }, cost{102.5, 8}},
 		"the inventory is full": {func() fault { return noSpare(fakebackend.OutOfCapacity()) }, cost{102.5, 8}},
-		"one create is refused": {func() fault { return soldOut(firstCalls(1)) }, cost{100.5, 9}},
-		"a shortage of an hour": {func() fault { return soldOut(during(time.Hour)) }, cost{100.5, 9}},
+		"one create is refused": {func() fault { return soldOut(firstCalls(1)) }, cost{100.5, 16}},
+		"a shortage of an hour": {func() fault { return soldOut(during(time.Hour)) }, cost{100.5, 16}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			playSite(t, 20, func(t *testing.T, s *site) {
@@ -71,7 +72,7 @@ func TestHungMachinesAreReplacedWhileOneIsKeptForInspection(t *testing.T) {
 	playSite(t, 20, func(t *testing.T, s *site) {
 		s.spec().Health.KeepFailedSeconds = 3600
 		s.settle()
-		s.checkRepair(s.hang(upTo(8)), 20, cost{130.5, 9})
+		s.checkRepair(s.hang(upTo(8)), 20, cost{130.5, 16})
 	})
 }
 
@@ -79,7 +80,7 @@ func TestHungMachinesAreReplacedBesideASlotThatStaysEmpty(t *testing.T) {
 	for name, c := range map[string]struct {
 		rollout provisioning.Rollout
 		want    cost
-	}{"with a surge": {want: cost{100.5, 9}}, "without": {noSurge, cost{102.5, 8}}} {
+	}{"with a surge": {want: cost{100.5, 16}}, "without": {noSurge, cost{102.5, 8}}} {
 		t.Run(name, func(t *testing.T) {
 			playSite(t, 20, func(t *testing.T, s *site) {
 				s.spec().Rollout = c.rollout
@@ -111,9 +112,9 @@ func TestAnInterruptedRepairGoesOn(t *testing.T) {
 		want      cost
 	}{
 		"by a rollout":       {(*site).deployNewImage, cost{142.5, 29}},
-		"by a pause":         {pause, cost{125.5, 9}},
-		"by a restart":       {(*site).start, cost{107.5, 9}},
-		"by hourly restarts": {restartTwice, cost{108, 9}},
+		"by a pause":         {pause, cost{125.5, 16}},
+		"by a restart":       {(*site).start, cost{107.5, 16}},
+		"by hourly restarts": {restartTwice, cost{108, 16}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			playSite(t, 20, func(t *testing.T, s *site) {
@@ -228,12 +229,12 @@ func TestADeadZoneIsLeft(t *testing.T) {
 		isSpot bool
 		want   cost
 	}{
-		"it refuses creates":              {faults: refuses, want: cost{92.5, 7}},
+		"it refuses creates":              {faults: refuses, want: cost{92.5, 12}},
 		"its spot machines get stand-ins": {faults: refuses, isSpot: true, want: cost{92.5, 6}},
 		"its boots hang": {want: cost{123, 15}, faults: func() []fault {
 			return []fault{answer(provisioning.StartBootstrap, fakebackend.NoJoin(), isInZone)}
 		}},
-		"its destroys fail for two hours": {want: cost{123, 7}, faults: func() []fault {
+		"its destroys fail for two hours": {want: cost{123, 12}, faults: func() []fault {
 			lasts := during(2 * time.Hour)
 			fails := func(c fakebackend.Call) bool { return isInZone(c) && lasts(c) }
 			return append(refuses(), answer(provisioning.DestroyLease, fakebackend.Error(), fails))

@@ -46,8 +46,8 @@ func TestStagingCannotTouchProduction(t *testing.T) {
 	}{
 		"another URL":             {otherURL, (*fakebackend.Store).Snapshot, nil, provisioning.ErrUnclaimed},
 		"another secret":          {otherSecret, (*fakebackend.Store).Snapshot, nil, provisioning.ErrUnclaimed},
-		"a backup":                {clusterworld.Home, (*fakebackend.Store).Backup, nil, nil},
-		"another location":        {clusterworld.Home, elsewhere, nil, nil},
+		"a backup":                {clusterworld.Home, (*fakebackend.Store).Backup, nil, provisioning.ErrUnclaimed},
+		"another location":        {clusterworld.Home, elsewhere, nil, provisioning.ErrUnclaimed},
 		"behind our wrappers":     {otherURL, (*fakebackend.Store).Snapshot, limitAndRoute, provisioning.ErrUnclaimed},
 		"behind a user's wrapper": {otherURL, (*fakebackend.Store).Snapshot, hide, nil},
 	} {
@@ -59,7 +59,7 @@ func TestStagingCannotTouchProduction(t *testing.T) {
 
 				staging := w.serve(c.copy(w.store()), c.home, c.wrap)
 				err := staging.Delete(t.Context(), "db")
-				if c.wrap == nil || c.refusal != nil { // a hidden home may or may not have shown by now
+				if c.refusal != nil { // a hidden home may or may not have shown by now
 					require.ErrorIs(t, err, c.refusal)
 				}
 				require.NotErrorIs(t, err, provisioning.ErrStore)
@@ -84,18 +84,19 @@ func TestStagingCannotTouchProduction(t *testing.T) {
 	}
 }
 
-// Somebody has deleted a customer in staging. Later, a load balancer sends it one request of production.
+// Somebody has tried to get rid of a customer in staging. Later, a load balancer sends it one request of production.
 func TestOneStrayReportDoesNotArmACopy(t *testing.T) {
 	play(t, func(t *testing.T, w *world) {
 		store := new(fakebackend.Store)
 		production := w.serve(store, clusterworld.Home, nil)
 		w.Machines.Connect(production.handler)
-		require.NoError(t, production.Apply(t.Context(), "db", clusters.Spec{Groups: database(1)}))
+		require.NoError(t, production.Apply(t.Context(), "db", clusters.Spec{Groups: servers(1)}))
 		time.Sleep(10 * time.Minute)
 		machines := w.Cloud.Machines()
 
 		staging := w.serve(store.Backup(), clusterworld.Home, nil)
-		require.NoError(t, staging.Delete(t.Context(), "db"))
+		require.ErrorIs(t, staging.Delete(t.Context(), "db"), provisioning.ErrUnclaimed)
+		require.NoError(t, staging.Apply(t.Context(), "db", clusters.Spec{Groups: servers(0)}))
 		time.Sleep(10 * time.Minute)
 		var reports atomic.Int32
 		w.Machines.Connect(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
@@ -143,7 +144,7 @@ func TestAnEmptyListDoesNotArmACopy(t *testing.T) {
 			lagging := &laggingList{Provider: w.Machines, until: time.Now().Add(time.Minute)}
 			w.Provider = lagging
 			staging := w.serve(store, clusterworld.Home, nil)
-			require.NoError(t, staging.Delete(t.Context(), "db"))
+			require.ErrorIs(t, staging.Delete(t.Context(), "db"), provisioning.ErrUnclaimed)
 			time.Sleep(2 * time.Hour)
 			require.Positive(t, lagging.emptyLists.Load())
 			require.Equal(t, machines, w.Cloud.Machines())
