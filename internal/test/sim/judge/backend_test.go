@@ -101,6 +101,9 @@ func (b backend) CreateLease(_ context.Context, req provisioning.CreateLeaseRequ
 	}
 	err = b.callProvider(func() error {
 		switch {
+		case b.reviewToken(b.caller):
+			b.charge(calledWrongAccount, "%s is created", req.Key.Node)
+			return provisioning.Rejected(provisioning.ErrQuota)
 		case found >= 0:
 			result.Lease = billed[found].lease
 		case exists && req.CreatesSent > 0 && req.Now.Sub(req.LastCreateAt) < listLag:
@@ -136,13 +139,17 @@ func (w *world) rent(req provisioning.CreateLeaseRequest, image *image) *machine
 	m.dear = m.group.spec.Capacity.ReturnAfterSeconds > 0 && !req.Spec.Shape.Interruptible
 	m.price, m.zone = priceOf(req.Spec.Shape), req.Spec.Shape.Zone
 	m.failsToJoin = image.flaw == neverJoins || image.flaw == flaky && image.random.IntN(3) > 0
+	if w.during(lateAddresses) {
+		m.pullsFor = pullTime
+	}
 	if w.phonesHome {
-		w.inThisBoot(m, m.between(10*time.Second, 40*time.Second)+w.skew, func() { w.runScript(m) })
+		w.inThisBoot(m, m.pullsFor+m.between(10*time.Second, 40*time.Second)+w.skew, func() { w.runScript(m) })
 	}
 	w.noteSilence(m)
 	w.logf("%v is rented", m)
 	w.verdict.spent[rents]++
 	w.judgeRent(m)
+	w.judgeAttempt(m.key)
 	w.armTimer(m, req.EndAfter)
 	w.leases[m.lease], m.group.rented = m, append(m.group.rented, m)
 	if w.isNeighbor(m) {
@@ -166,6 +173,9 @@ func (b backend) LookupEndpoint(_ context.Context, req provisioning.LookupEndpoi
 	b.transcribeCall("LookupEndpoint", req.Key)
 	m := b.leases[req.Lease]
 	err = b.callProvider(func() (err error) {
+		if b.reviewToken(b.caller) {
+			return provisioning.ErrLeaseLost
+		}
 		result, err = b.endpointOf(m)
 		return err
 	})
@@ -176,7 +186,7 @@ func (w *world) endpointOf(m *machine) (result provisioning.LookupEndpointResult
 	if m.health == dead || m.health == gone || m.health == switchedOff {
 		return result, provisioning.ErrLeaseLost
 	}
-	if w.now >= m.createdAt+addressAfter {
+	if w.now >= m.createdAt+m.pullsFor+addressAfter {
 		result.Endpoint = &provisioning.SSHEndpoint{Host: m.host(), Port: 22}
 	}
 	return result, nil
@@ -224,7 +234,8 @@ func (b backend) DrainNode(_ context.Context, req provisioning.DrainNodeRequest)
 		b.judgeLeaving(b.leases[req.Lease])
 	}
 	return b.callNode(req.Lease, func(m *machine) error {
-		if m.draining = true; b.busy(m) {
+		b.noteAnsweredDrain(m)
+		if m.draining = true; b.busy(m) && !b.hidesJob(m) {
 			return provisioning.ErrStillWorking
 		}
 		return nil
@@ -253,6 +264,10 @@ func (b backend) DestroyLease(_ context.Context, req provisioning.DestroyLeaseRe
 		b.judgeLeaving(m) // its turn is judged now, even if the provider refuses for an hour
 	}
 	return b.callProvider(func() error {
+		if b.reviewToken(b.caller) {
+			b.charge(calledWrongAccount, "%s is destroyed", req.Key.Node)
+			return nil
+		}
 		b.noteDestroy(req.Key)
 		for _, m := range slices.Clone(b.billed()) {
 			if m.key == req.Key || m.lease == req.Lease {
@@ -282,7 +297,9 @@ func (b backend) ListMachines(context.Context, provisioning.RunID) iter.Seq2[pro
 		b.transcribeCall("ListMachines", nil)
 		var list []provisioning.Machine
 		err := b.callProvider(func() error {
-			list = b.listMachines()
+			if !b.reviewToken(b.caller) {
+				list = b.listMachines()
+			}
 			return nil
 		})
 		if err != nil {

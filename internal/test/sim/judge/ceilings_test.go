@@ -14,6 +14,7 @@ package judge
 var measured = map[string]measurement{
 	// These are runs of the full form.
 	"Clusters/drawn":        {1000, counts{slowCommand: 180, loneMember: 44, forgottenMember: 24, unseenFailure: 13, brokenMajority: 7, stuckShards: 7, disarmedMember: 2, failedFounding: 2, lossInTurn: 1}},
+	"Coincidences":          {500, counts{copyOfIdleRun: 12, slowCommand: 11, briefTrial: 6, loneMember: 5, blindOutage: 4, drainInOutage: 4, unseenFailure: 3, copyOfNewRun: 2}},
 	"Founders":              {500, counts{loneMember: 21, slowCommand: 21, brokenMajority: 4, disarmedMember: 1, failedFounding: 1}},
 	"JobSystem":             {250, counts{briefTrial: 16, agedUnseen: 4}},
 	"KeptDisksServeAgain":   {1000, counts{loneMember: 83, slowCommand: 31, forgottenMember: 23, unseenFailure: 12, disarmedMember: 4, stuckShards: 4, brokenMajority: 2, failedFounding: 2, earlyBackup: 1}},

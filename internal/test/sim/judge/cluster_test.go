@@ -394,7 +394,7 @@ func (w *world) loseStore(step) bool {
 	if w.process == nil || w.during(quorumOmitted) && !w.holdsStrays() {
 		return false
 	}
-	w.process.die(3 * time.Minute)
+	w.process.die(restoreTime)
 	w.records, w.operator.restored, w.operator.backups = map[string][]byte{}, true, nil
 	w.predecessor = nil
 	w.noteRestore(0)
@@ -427,10 +427,10 @@ func (w *world) retireAll(g *group, s step) (retired bool) {
 	return retired
 }
 
-// retireAgain repeats the drains of a group, because a kill or a restore may have lost one.
+// retireAgain repeats those drains of a group that a kill or a restore may have lost.
 func (w *world) retireAgain(g *group) {
 	for _, m := range g.rented {
-		if m.retired && m.health == running && !m.draining {
+		if m.retired && !m.retireIsStored && m.health == running && !m.draining {
 			w.retire(m, step{})
 		}
 	}

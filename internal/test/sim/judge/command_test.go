@@ -68,6 +68,9 @@ func (w *world) startCommand(m *machine) {
 	if w.hasPrograms() {
 		w.runCode(m)
 	}
+	if m.group.role == workerRole && w.during(outsideOutage) {
+		w.inThisBoot(m, time.Second, func() { w.exitCommand(m, 1) })
+	}
 	switch lifetime := m.between(time.Minute, 6*time.Minute); m.image.flaw {
 	case crashes:
 		w.inThisBoot(m, lifetime, func() { w.fail(m, dead) })

@@ -254,6 +254,7 @@ func TestConditionsSurviveALapse(t *testing.T) {
 			name:  "a head is gone when a restored store is resumed",
 			story: watched(clusterSetting{roles: []role{headRole, workerRole}, programs: bareBoots}, 1, 1),
 			steps: []step{{incident: "restore", lasts: 8 * time.Minute}, {incident: "drain of a group"}, untilRestored,
+				hitting("successor that reports no spec", lacking(isOnRecord), func(_ *world, m *machine) { m.badge = "" }),
 				becomes(headRole, conditions.Stalled, "", 15*time.Minute)},
 			check: foundsOnce,
 		},
@@ -268,6 +269,12 @@ func TestConditionsSurviveALapse(t *testing.T) {
 			steps: []step{{incident: "shortage", lasts: 35 * time.Minute}, becomes(quorumRole, conditions.Stalled, conditions.NoCapacity, 30*time.Minute),
 				{incident: "shape without the quorum", lasts: 3 * time.Minute}},
 			check: foundsOnce,
+		},
+		{
+			// That is the order to erase it, so its next machine founds a new one.
+			name: "a single database is given up while the shape lacks it", story: watched(loneQuorum, 1),
+			steps: []step{{incident: "shape without the quorum", lasts: 8 * time.Minute}, {wait: 2 * time.Minute, incident: "member that is given up"}},
+			check: func(t *testing.T, v verdict, _ string) { require.Equal(t, 2, v.seen[foundedDatabase], foundedDatabase) },
 		},
 		{
 			name: "a program forgets a quorum in the wait for a turn", story: watched(clusterSetting{roles: []role{quorumRole, workerRole}}, 3, 1),

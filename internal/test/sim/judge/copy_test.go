@@ -22,12 +22,16 @@ import (
 	"github.com/swactor/provisioning/pool"
 )
 
-const calledByCopy offence = "creates, drains and destroys by a copy"
+const (
+	calledByCopy offence = "creates, drains and destroys by a copy"
+	armedCopy    offence = "teardowns that a copy has refused and stored"
+)
 
 // These are counted in verdict.seen.
 const (
-	loweredCopy  incident = "copy that has accepted a lower count"
-	tornDownCopy incident = "copy that is told to tear down"
+	loweredCopy     incident = "copy that has accepted a lower count"
+	tornDownCopy    incident = "copy that is told to tear down"
+	refusedTeardown incident = "teardown that a copy refuses"
 )
 
 var errCopy = errors.New("the judge does not carry out the calls of a copy")
@@ -51,6 +55,9 @@ func (w *world) runCopy(s step) bool {
 		return false
 	}
 	c := &staging{world: w, records: maps.Clone(w.records), place: w.placeOfStore(), hasOtherPlace: s.pick%3 != 1, hasOtherHome: s.pick%3 != 0}
+	if !w.phonesHome {
+		c.hasOtherPlace, c.hasOtherHome = true, false
+	}
 	c.hadNoneReady = !slices.ContainsFunc(w.ownMachines(), (*machine).isReadyOnRecord)
 	if c.hasOtherPlace && !w.hasDefect(lacksPlace) {
 		c.place.Location = "staging"
@@ -66,7 +73,7 @@ func (w *world) runCopy(s step) bool {
 	w.after(time.Duration(s.pick/6%4)*time.Minute, func() {
 		if s.pick/3%2 == 0 {
 			w.verdict.seen[tornDownCopy]++
-			spawn(func() { c.log("Teardown", controller.Teardown(ctx)) })
+			spawn(func() { c.tearDown(ctx, controller) })
 		} else {
 			spawn(func() { c.lowerCount(ctx, controller) })
 		}
@@ -85,6 +92,9 @@ func (c *staging) configure() provisioning.ControllerConfig {
 	require.NoError(w.t, err)
 	config := provisioning.ControllerConfig{Shape: provisioning.ClusterShape{RunID: "run"}, Backend: stagingBackend{backend, c}, Store: c,
 		StoreProbeInterval: -1, CheckInterval: 2 * time.Minute}
+	if !w.phonesHome {
+		config.Backend, config.CheckInterval = callingStaging{c}, -1
+	}
 	switch s := w.pool; {
 	case w.scheduler != nil:
 		scaler, err := agents.New(agents.Config{Group: s.Group, System: c, Max: s.Max, JobsPerMachine: s.JobsPerMachine,
@@ -102,6 +112,20 @@ func (c *staging) configure() provisioning.ControllerConfig {
 		config = w.newKeeper().Configure(config)
 	}
 	return config
+}
+
+// tearDown demands that a refusal leaves no order behind, which a few stray reports would carry out later.
+func (c *staging) tearDown(ctx context.Context, controller *provisioning.Controller) {
+	err := controller.Teardown(ctx)
+	if c.log("Teardown", err); !errors.Is(err, provisioning.ErrUnclaimed) {
+		return
+	}
+	isStored := errors.Is(controller.Update(ctx, func(*provisioning.ClusterShape) {}), provisioning.ErrTeardown)
+	c.world.post("copy", func() {
+		if c.world.verdict.seen[refusedTeardown]++; isStored {
+			c.world.charge(armedCopy, "Teardown has returned %v", err)
+		}
+	})
 }
 
 // lowerCount takes a machine from the last group. A keeper may refuse that.
@@ -217,4 +241,23 @@ func (b stagingBackend) DrainNode(_ context.Context, req provisioning.DrainNodeR
 
 func (b stagingBackend) CancelBootstrap(_ context.Context, req provisioning.CancelBootstrapRequest) error {
 	return b.staging.judgeCall("stops", req.Key.Token())
+}
+
+// callingStaging is the backend of a copy in a story without phonehome, where no report can say whose the machines are.
+type callingStaging struct{ *staging }
+
+func (callingStaging) StartBootstrap(context.Context, provisioning.StartBootstrapRequest) (provisioning.StartBootstrapResult, error) {
+	return provisioning.StartBootstrapResult{}, provisioning.NotStarted(errCopy)
+}
+
+func (callingStaging) BootstrapConvergenceObserved(context.Context, provisioning.BootstrapConvergenceObservedRequest) error {
+	return provisioning.NotStarted(errCopy)
+}
+
+func (b callingStaging) DrainNode(_ context.Context, req provisioning.DrainNodeRequest) error {
+	return b.judgeCall("drains", req.Key.Token())
+}
+
+func (b callingStaging) CancelBootstrap(_ context.Context, req provisioning.CancelBootstrapRequest) error {
+	return b.judgeCall("stops", req.Key.Token())
 }

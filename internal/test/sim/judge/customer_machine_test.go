@@ -20,7 +20,6 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
-	"github.com/swactor/provisioning/internal/supervise/relay"
 	"github.com/swactor/provisioning/internal/supervise/scriptmodel"
 	"github.com/swactor/provisioning/phonehome"
 )
@@ -33,7 +32,6 @@ type guest struct {
 	slot     int
 	isHidden bool // from the lists of the provider, although it is billed
 
-	badge            string
 	phonedAt         time.Duration
 	fetched, program string // the commands of the last fetch and of the last start
 }
@@ -233,8 +231,7 @@ func (w *world) phoneAsGuest(g *guest) {
 	}
 	if !g.loaded {
 		loop := phone("script=1")
-		_, rest, _ := strings.Cut(loop, "\n"+relay.BadgeVariable+"=")
-		g.badge, _, _ = strings.Cut(rest, "\n")
+		g.badge = badgeIn(loop)
 		if g.loaded = strings.HasSuffix(loop, "# end\n"); !g.loaded {
 			return
 		}

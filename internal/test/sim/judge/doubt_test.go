@@ -113,9 +113,10 @@ func withDoubts(s story) story {
 
 // storage is what the store says about itself, in a story with doubts.
 type storage struct {
-	storeMoves int
-	marks      int
-	backupMark string // of the backup from which the present records stem, or empty
+	storeMoves  int
+	marks       int
+	backupMark  string // of the backup from which the present records stem, or empty
+	marksBackup bool   // the backup that is being taken has a mark of its own
 }
 
 func (w *world) placeOfStore() provisioning.Place {
@@ -141,9 +142,9 @@ func withMark(restore func(*world, step) bool) func(*world, step) bool {
 			return false
 		}
 		present := w.backupMark
-		defer func() { w.backupMark = present }()
+		defer func() { w.backupMark, w.marksBackup = present, false }()
 		w.marks++
-		w.backupMark = fmt.Sprint("mark", w.marks)
+		w.backupMark, w.marksBackup = fmt.Sprint("mark", w.marks), true
 		return restore(w, s)
 	}
 }

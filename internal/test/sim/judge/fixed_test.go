@@ -27,6 +27,7 @@ type results map[int][]limit
 var knownResults = map[string]results{
 	"BlockedJobs":          {100002: {briefTrial}},
 	"Clusters/drawn":       {100002: {slowCommand}, 100003: {slowCommand}, 100004: {slowCommand}},
+	"Coincidences":         {100004: {drainInOutage}},
 	"Doubts":               {100017: {copyOfIdleRun}, 100018: {slowCommand}},
 	"FailingAgents":        {100004: {briefTrial, agedUnseen}},
 	"Founders":             {100006: {slowCommand}},

@@ -27,7 +27,7 @@ var groupIncidents = withCommonIncidents(incidents{
 	"release": onMachine((*world).release),
 })
 
-// poolIncidents hit a job service. There is no restore, because a backup knows no claims.
+// poolIncidents hit a job service. Only coincidence_test.go adds a restore, because the pool has to notice it.
 var poolIncidents = withCommonIncidents(incidents{
 	"image whose agent dies": rollOut(quits),
 
@@ -110,6 +110,9 @@ const (
 	failingFetches
 	badProgram     // the operator has yet to correct it
 	withoutService // no service runs
+	outsideOutage  // the commands of workers exit, because something that they use is down
+	coincidence    // the last part of a coincidence is still to come
+	lateAddresses  // a new machine first pulls its image
 	spells
 )
 
@@ -175,7 +178,7 @@ func (w *world) restore(s step) bool {
 // backUp takes a backup, and returns a function that starts the service from it.
 func (w *world) backUp() (restore func()) {
 	backup, takenAt, restorePrograms := maps.Clone(w.records), w.now, w.backUpPrograms()
-	mark := w.backupMark
+	mark, isMarked := w.backupMark, w.marksBackup
 	w.operator.backups = append(w.operator.backups, takenAt)
 	return func() {
 		i := slices.Index(w.operator.backups, takenAt)
@@ -185,12 +188,13 @@ func (w *world) backUp() (restore func()) {
 		w.operator.backups = w.operator.backups[:i+1]
 		w.logf("the store is back at %v", takenAt)
 		if w.process != nil {
-			w.process.die(3 * time.Minute)
+			w.process.die(restoreTime)
 		}
 		w.records, w.operator.restored, w.predecessor = backup, true, nil
 		w.backupMark = mark
 		restorePrograms()
 		w.noteRestore(takenAt)
+		w.isMarkedRestore = isMarked
 		w.noteManagerRestore(takenAt)
 	}
 }
@@ -214,7 +218,7 @@ func (w *world) resize(s step) bool {
 }
 
 func (w *world) release(m *machine, _ step) bool {
-	if !m.desired() || m.group.size() == 1 {
+	if !m.desired() || m.group.size() == 1 || m.group.successor != nil {
 		return false
 	}
 	require.NoError(w.t, w.operator.shape.Release(m.key.Node))
@@ -228,7 +232,11 @@ func (w *world) retire(m *machine, _ step) bool {
 		return false
 	}
 	m.dismissed, m.retired = true, true
-	p.request(func() error { return p.controller.Retire(p.ctx, m.key, "used up") })
+	p.request(func() error {
+		err := p.controller.Retire(p.ctx, m.key, "used up")
+		m.retireIsStored = m.retireIsStored || err == nil && w.process == p
+		return err
+	})
 	return true
 }
 

@@ -36,13 +36,14 @@ type job struct {
 	kind     jobKind
 	length   time.Duration
 	losses   int
-	blocked  bool     // it belongs to world.block, and has not started yet
-	discards bool     // it leaves its machine in a mess
-	on       *machine // where the service knows its claim to be, or nil while it waits
-	run      *jobRun  // on that machine, or nil before the start
-	ending   bool     // its claim is to end
-	isDone   bool     // and Done has been called
-	over     bool     // and it needs no other one
+	blocked  bool          // it belongs to world.block, and has not started yet
+	discards bool          // it leaves its machine in a mess
+	on       *machine      // where the service knows its claim to be, or nil while it waits
+	heldAt   time.Duration // when it got that claim
+	run      *jobRun       // on that machine, or nil before the start
+	ending   bool          // its claim is to end
+	isDone   bool          // and Done has been called
+	over     bool          // and it needs no other one
 
 	// These are lost with the process.
 	claim *pool.Claim
@@ -244,10 +245,13 @@ func (p *process) hold(j *job, claim *pool.Claim) {
 			w.loseClaim(j)
 		}
 		w.logf("%s gets %v", j.id, m)
-		j.on, j.ending = m, j.over
+		j.on, j.ending, j.heldAt = m, j.over, w.now
 		m.claims++
-		m.uses++
-		w.judgeClaim(j, claim.Resumed)
+		if isFromBackup := w.operator.restored && claim.Resumed && slices.Contains(m.hadJobs, j.id); !isFromBackup {
+			m.hadJobs = append(m.hadJobs, j.id)
+			m.uses++
+			w.judgeClaim(j, claim.Resumed)
+		}
 		if w.judgeHandout(m); claim.Endpoint.Host != m.host() {
 			w.charge(misplacedJob, "%s gets the address %s, but %v has %s", j.id, claim.Endpoint.Host, m, m.host())
 		}

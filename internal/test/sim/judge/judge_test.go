@@ -66,6 +66,11 @@
 // merely for its silence. A copy of its store may make no call that changes anything. After a move or a restore, its operator
 // ends a hold only when the status asks for that, and the story still has to converge.
 //
+// # Coincidences
+//
+// One test adds accidents that do harm only together, such as a deploy while a machine is suspected, or a silence while the token is
+// wrong. After a restore that it can notice, the service may use no attempt again, and end no job whose claim the backup lacks.
+//
 // # Managers
 //
 // One test runs the stories of clusters and tasks under a clusters.Manager. Other customers share its store, its backend and its
@@ -233,7 +238,7 @@ func explain(t *testing.T, s story) {
 
 func TestProp_StoriesRepeat(t *testing.T) {
 	for stories, runs := range map[*rapid.Generator[story]]int{groupStories: 5, homeStories: 1, poolStories: 2, agentStories: 1, capStories: 1, routedStories: 1,
-		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 1, earlierScriptStories: 1, wayBackStories: 1, switchoverStories: 1, changeStories: 2, headStories: 2, taskStories: 3, boundStories: 1, queueStories(false): 1, queueStories(true): 1, doubtStories: 3, managerStories: 2} {
+		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 1, earlierScriptStories: 1, wayBackStories: 1, switchoverStories: 1, changeStories: 2, headStories: 2, taskStories: 3, boundStories: 1, queueStories(false): 1, queueStories(true): 1, doubtStories: 3, managerStories: 2, coincidenceStories: 2} {
 		for number := range cmp.Or(*storyCount, runs) {
 			var first, second strings.Builder
 			transcribe(t, stories.Example(number), &first)

@@ -25,21 +25,22 @@ type ledger struct {
 
 // poolStanding is what the verdict needs to know about a machine of a pool.
 type poolStanding struct {
-	price       float64
-	drained     bool // the library has asked for a drain, so it did not take it for lost
-	retired     bool
-	wasUnwanted bool          // its group has been removed or renamed in its lifetime
-	idleInPause bool          // it had no job at some time in PauseAll, which is not long over
-	failed      bool          // it or its agent died before the library began to end it
-	resized     bool          // it is from before ledger.resizedAt
-	answeredAt  time.Duration // its last create, from which its billed periods count
-	bootedAt    time.Duration // when the library saw its join
-	leftAt      time.Duration // when the library began to end it
-	closedAt    time.Duration // when it was relieved although it was fit, or 0
-	goneAt      time.Duration // when it vanished, and then when the library destroyed it
-	silentAt    time.Duration // since when the library may suspect it, or 0
-	heardFor    time.Duration // since it was last silent
-	spareAt     time.Duration // the last instant of uptime at which the pool could give it back, or 0
+	price          float64
+	drained        bool // the library has asked for a drain, so it did not take it for lost
+	retired        bool
+	retireIsStored bool          // Retire has returned nil, and neither a restore nor a retry has come since
+	wasUnwanted    bool          // its group has been removed or renamed in its lifetime
+	idleInPause    bool          // it had no job at some time in PauseAll, which is not long over
+	failed         bool          // it or its agent died before the library began to end it
+	resized        bool          // it is from before ledger.resizedAt
+	answeredAt     time.Duration // its last create, from which its billed periods count
+	bootedAt       time.Duration // when the library saw its join
+	leftAt         time.Duration // when the library began to end it
+	closedAt       time.Duration // when it was relieved although it was fit, or 0
+	goneAt         time.Duration // when it vanished, and then when the library destroyed it
+	silentAt       time.Duration // since when the library may suspect it, or 0
+	heardFor       time.Duration // since it was last silent
+	spareAt        time.Duration // the last instant of uptime at which the pool could give it back, or 0
 }
 
 // trial is what the machines of a pool have shown about an image.
@@ -183,10 +184,12 @@ func (w *world) notePoolMinute() {
 	}
 }
 
-// spend returns the price of all machines that are billed.
+// spend returns the price of all machines that are billed, and that the store knows.
 func (w *world) spend() (sum float64) {
 	for _, m := range w.billed() {
-		sum += m.price
+		if !m.forgotten {
+			sum += m.price
+		}
 	}
 	return sum
 }

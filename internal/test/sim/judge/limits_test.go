@@ -47,7 +47,8 @@ var (
 
 // These limits concern a service that has cause to doubt itself.
 var (
-	// A successor may need the quota of the silent machine, and nothing else can test the network.
+	// A successor may need the quota of the silent machine, and nothing else can test the network. It takes five refusals in a
+	// row, and fewer than three silent machines.
 	blindOutage = loss("one machine an hour is replaced after the first hour if no witness can be rented")
 	// Somebody has asked for the end of the bill, and a machine that never answers cannot be billed for ever.
 	drainInOutage = loss("a job can end with a drain that gets no time back")
@@ -98,7 +99,7 @@ var (
 	earlyBackup = loss("a quorum can lose its disks if you restore a backup that was made while it first booted")
 	// It would otherwise hold up its restart or its successor for ever.
 	slowCommand = loss("a cluster's command is killed if it does not stop in time")
-	// The store has lost its spec, and whether it was meant to stay.
+	// The store has lost its spec, and whether it was meant to stay. A head that reports the desired spec in time is taken back.
 	forgottenMember = loss("a working head or rank is replaced if the restored store does not know its machine")
 )
 
@@ -206,12 +207,16 @@ const (
 //     A restore voids later backups.
 //   - A job takes at most 55 minutes, or 90 under a pool or a scaler, and a network cut at most 45. With a full queue,
 //     jobs take one to three minutes, and the only trouble is bad images and deploys.
-//   - The job service has one pool of at most eight machines, cuts of up to four and a half hours, and no restore.
+//   - The job service has one pool of at most eight machines, and cuts of up to four and a half hours. Only a marked backup of it
+//     is restored, and its operator waits for the jobs whose claims that has lost before a teardown.
 //   - The job system runs over phonehome only. If it names its agents, it follows the rules of slurm.Cloud, but is not
 //     that code. Each of its jobs then takes one whole machine, and can be requeued.
 //   - A queue without a list has no agents that run and do not work, because nothing would show that.
-//   - Only the groups of scalers are removed or renamed. If a deploy drops the scaler, the old agents get no new jobs, and
-//     the operator waits for the running ones before a teardown, and deletes their registrations.
+//   - Only the groups of scalers are removed. Those and the groups of a fixed size are renamed. If a deploy drops the scaler, the
+//     old agents get no new jobs, and the operator waits for the running ones before a teardown, and deletes their registrations.
+//   - Only groups of a fixed size meet a wrong token, a late address or a standby with an old shape. The token is wrong only while
+//     at least three machines work, and none is lost.
+//   - A scaler that starts its agents again states MaxExits, so only the workers of a cluster meet an outside outage.
 //   - A quorum has one, three, four or five members, no secrets, and disks that are never full and lose no write. A
 //     program lacks the membership of its quorum only while the store knows that group's machines, and no new member joins
 //     meanwhile. Members that have joined find each other at new addresses.
@@ -221,8 +226,8 @@ const (
 //   - A task has at most four machines and one head, and its spells take at most 15 minutes. Its store is restored only after
 //     its result was kept. A program exits with 0 before it is done only for a checkpoint, after a SIGTERM for one of its ranks.
 //     Only a task with a bound has a sidecar with a bad image, or harms its head. No task has outputs or keeps its machines.
-//   - Only the stories with doubts have outages of hours in every kind of group, and a store that knows its place. A copy has one
-//     controller and no manager. It gets no report, lives for at most 25 minutes, and its calls have no effect.
+//   - Only the stories with doubts or coincidences have outages of hours in every kind of group, and a store that knows its place.
+//     A copy has one controller and no manager. It gets no report, lives for less than an hour, and its calls have no effect.
 //   - A manager has at most four clusters, and no secrets. Its store is never lost, copied or moved, and each backup has the judged
 //     cluster. The commands and the machines of the other customers never fail.
 //   - Of a scaler's rollout, the judge checks the canary, but not the rest of the budget.

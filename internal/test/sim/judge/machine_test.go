@@ -58,6 +58,7 @@ type machine struct {
 	random      *rand.Rand
 	createdAt   time.Duration
 	endsAt      time.Duration // by a notice, or 0
+	pullsFor    time.Duration // before it gets an address
 	health      health
 	neverBoots  bool
 	failsToJoin bool // because of its image
@@ -73,6 +74,7 @@ type machine struct {
 	boots
 	addresses
 	standing
+	restoreStanding
 	poolStanding
 	reserveStanding
 	member

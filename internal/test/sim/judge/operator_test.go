@@ -73,9 +73,12 @@ func (w *world) reshaped(g *group) {
 	}
 }
 
+// neverPassed is how the service describes a quorum whose founders run in vain.
+const neverPassed = "no member has ever passed its health check"
+
 // heedRefusal starts a quorum afresh whose founders run without ever passing a check, as the refusal of its new shape advises.
 func (w *world) heedRefusal(err error) error {
-	isAdvice := err != nil && strings.Contains(err.Error(), "no member has ever passed its health check")
+	isAdvice := err != nil && strings.Contains(err.Error(), neverPassed)
 	if isAdvice && w.erase(w.quorum()) {
 		return nil
 	}

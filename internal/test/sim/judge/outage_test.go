@@ -16,8 +16,12 @@ const lostInOutage offence = "working machines destroyed while the service hears
 // keptInOutage is counted in verdict.seen.
 const keptInOutage incident = "machine that works after an outage beyond its tolerance"
 
-// blindGrace is how long a service keeps its silent machines if it can rent no witness.
-const blindGrace = time.Hour
+const (
+	// blindGrace is how long a service keeps fewer than manySilent machines once enoughRefusals witnesses in a row were refused.
+	blindGrace     = time.Hour
+	manySilent     = 3
+	enoughRefusals = 5
+)
 
 // beginOutage is a network cut that hits all machines, and may last for hours.
 func (w *world) beginOutage(s step) bool {
@@ -34,14 +38,14 @@ func (w *world) beginOutage(s step) bool {
 	return true
 }
 
-// isInOutage is false in the stories without doubts, whose verdicts know only of cuts.
+// isInOutage is false in the stories without doubts, whose verdicts know only of cuts. Without phonehome, no report is missed.
 func (w *world) isInOutage() bool {
-	return w.doubting != nil && w.during(networkCut) && w.cut.stride == 1
+	return w.doubting != nil && w.phonesHome && w.during(networkCut) && w.cut.stride == 1
 }
 
 // timeInOutage returns how long a machine has existed during the last outage. A boot gets that time back.
 func (w *world) timeInOutage(m *machine) time.Duration {
-	if w.doubting == nil || w.cut.stride != 1 {
+	if w.doubting == nil || !w.phonesHome || w.cut.stride != 1 {
 		return 0
 	}
 	return max(min(w.now, w.until[networkCut])-max(m.createdAt, w.cut.beganAt), 0)
@@ -49,7 +53,8 @@ func (w *world) timeInOutage(m *machine) time.Duration {
 
 // noteRefusedWitness is called when a create for a witness has failed.
 func (w *world) noteRefusedWitness() {
-	w.cut.lacksWitness = true
+	w.cut.refusals++
+	w.cut.lacksWitness = w.cut.lacksWitness || w.cut.refusals >= enoughRefusals
 }
 
 // mayLackWitness reports whether the provider or the spending cap may have denied the service its witness.
@@ -63,7 +68,8 @@ func (w *world) mayEndInOutage(m *machine) bool {
 		return false
 	}
 	isWoundUp := w.operator.tearsDown || m.group.size() == 0 || m.forgotten || m.retired
-	isBlind := w.mayLackWitness() && w.now-w.cut.beganAt >= blindGrace-checkTime
+	areFew := len(slices.DeleteFunc(slices.Clone(w.ownMachines()), func(m *machine) bool { return !w.isSteady(m) })) < manySilent
+	isBlind := areFew && w.mayLackWitness() && w.now-w.cut.beganAt >= blindGrace-checkTime
 	knowsNoReport := !slices.ContainsFunc(w.machines, (*machine).isReadyOnRecord)
 	return w.accepts(drainInOutage, isWoundUp) || w.accepts(blindOutage, isBlind) || w.accepts(earlyOutage, knowsNoReport)
 }
@@ -100,6 +106,9 @@ func (w *world) hasTaskFailedAndGone() bool {
 func (w *world) works(m *machine) bool {
 	return m.takesJobs() && m.readyAt != 0 && (!w.isMember(m) || w.commandRuns(m))
 }
+
+// isSteady reports whether a machine works, and the store knows that, and has it as one that stays.
+func (w *world) isSteady(m *machine) bool { return w.works(m) && m.isReadyOnRecord() && !m.leaving }
 
 // noteLeavingInOutage is called for each call that is meant to end a machine, and judges the cause of the first.
 func (w *world) noteLeavingInOutage(m *machine) {

@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/supervise/relay"
 	"github.com/swactor/provisioning/phonehome"
 )
 
@@ -50,6 +51,7 @@ func (p *process) newHomeBackend() homeBackend {
 func (b homeBackend) BootstrapConvergenceObserved(ctx context.Context, req provisioning.BootstrapConvergenceObservedRequest) error {
 	if w := b.caller.world; b.caller.leads() {
 		w.noteReady(w.leases[req.Lease])
+		w.noteTakenBack(w.leases[req.Lease])
 	}
 	return b.Backend.BootstrapConvergenceObserved(ctx, req)
 }
@@ -119,6 +121,24 @@ func (w *world) state(m *machine) string {
 	return "starting"
 }
 
+// fetchBadge asks for the loop before the first report. A machine that the service does not know by then goes on without
+// a badge, like one of an earlier release.
+func (w *world) fetchBadge(m *machine) {
+	if m.hasFetchedLoop {
+		return
+	}
+	answer := httptest.NewRecorder()
+	w.process.homeHandler().ServeHTTP(answer, &http.Request{Method: http.MethodPost, Header: m.header, Body: io.NopCloser(strings.NewReader("script=1"))})
+	synctest.Wait()
+	m.badge, m.hasFetchedLoop = badgeIn(answer.Body.String()), true
+}
+
+func badgeIn(loop string) string {
+	_, rest, _ := strings.Cut(loop, "\n"+relay.BadgeVariable+"=")
+	badge, _, _ := strings.Cut(rest, "\n")
+	return badge
+}
+
 // phone sends a report and obeys the answer. The script reports again after a change.
 func (w *world) phone(m *machine) {
 	if m.header == nil || w.process == nil || !w.reachable(m) {
@@ -126,6 +146,9 @@ func (w *world) phone(m *machine) {
 	}
 	state, switches := w.state(m), m.switchFields()
 	body := "agent=" + string(m.lease) + "&state=" + state + "&status=" + m.exitStatus
+	if w.fetchBadge(m); m.badge != "" {
+		body += "&badge=" + m.badge
+	}
 	if w.hasReserve {
 		body += switches
 	}
@@ -168,6 +191,7 @@ func (w *world) phone(m *machine) {
 		if w.isPlainQueue() && !w.isMember(m) {
 			w.signalWorker(m)
 		}
+		w.noteAnsweredDrain(m)
 		if w.endProgram(m, func() { m.draining = true }); !m.joined && w.busy(m) {
 			w.verdict.seen["drain of a job before ready"]++
 		}

@@ -46,6 +46,9 @@ type process struct {
 	downtime time.Duration // after that
 	dead     bool          // nothing that it does has an effect
 	deposed  *deposal      // nil unless another process has taken over
+
+	hasWrongToken bool
+	alerts        map[*group]lossWindow
 }
 
 // A nap is one sleep of the loop.
@@ -64,7 +67,7 @@ func (w *world) start() {
 		return
 	}
 	w.logf("the service starts")
-	p := &process{world: w, startedAt: w.now, place: w.placeOfStore()}
+	p := &process{world: w, startedAt: w.now, place: w.placeOfStore(), alerts: map[*group]lossWindow{}}
 	p.ctx, p.cancel = context.WithCancel(w.t.Context())
 	config := provisioning.ControllerConfig{
 		Shape: provisioning.ClusterShape{RunID: "run"}, Backend: backend{w, p}, Store: p, Clock: p, MaxInFlight: w.maxInFlight,
@@ -101,6 +104,7 @@ func (w *world) start() {
 	if w.cluster != nil {
 		config = p.withKeeper(config)
 	}
+	w.nextStart.apply(p, &config)
 	core.Root.Succeed(&config, w.predecessor)
 	w.predecessor = nil
 	var err error
@@ -115,7 +119,11 @@ func (w *world) start() {
 		return
 	}
 	require.NoError(w.t, err)
-	w.process = p
+	w.process, w.nextStart = p, startSetting{}
+	w.noteRestoredCounter()
+	if w.cluster == nil {
+		p.observer.CountLosses(p.controller)
+	}
 	w.operate()
 	p.request(func() error { return p.controller.Run(p.ctx) })
 	if p.pool != nil {

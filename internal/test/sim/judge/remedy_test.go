@@ -95,6 +95,9 @@ func (w *world) carryOut(g *group, c conditions.Condition, r conditions.Remedy) 
 	case reasons.Retry:
 		takesBack := c.Reason == conditions.NoSpareMember && (onEach((*machine).takeDrainBack) || g.hasFailedRetry)
 		if c.Reason != conditions.NoSpareMember || takesBack {
+			for _, m := range g.rented {
+				m.retireIsStored = false
+			}
 			p.request(func() error {
 				err := members.Retry(p.ctx, p.controller, id)
 				g.hasFailedRetry = err != nil

@@ -1,6 +1,6 @@
 //go:build proof
 
-// This file removes and renames the group of a scaler.
+// This file removes and renames the group of a scaler, and renames a group of a fixed size.
 
 package judge
 
@@ -49,6 +49,56 @@ func (w *world) renameGroup(s step) bool {
 	g.rented, g.shapes, w.pool.Group = nil, nil, g.spec.GroupID
 	w.beginAnew(g)
 	return true
+}
+
+// A removal is the end of a group of a fixed size that was renamed.
+type removal struct {
+	successor *group // or nil
+	removedAt time.Duration
+}
+
+// renameFixedGroup gives a group another name in one edit.
+func (w *world) renameFixedGroup(s step) bool {
+	if len(w.renamed) > 0 {
+		return false
+	}
+	g := w.groups[s.pick%len(w.groups)]
+	old := *g
+	old.spec, old.removal = new(*g.spec), removal{g, w.now}
+	for _, m := range old.rented {
+		m.group = &old
+	}
+	w.renamed = append(w.renamed, &old)
+	g.spec.GroupID += "w"
+	g.rented, g.shapes, g.emptied, g.overdrawn = nil, nil, 0, false
+	w.beginAnew(g)
+	return true
+}
+
+// judgeRemoval demands that a machine of a renamed group serves until the new group is up. That takes at most an hour, or ten
+// minutes if machines are sold out. It takes no time at a quota, or for a group that must never run twice. A restore
+// or another deploy may end the wait too.
+func (w *world) judgeRemoval(m *machine) {
+	g, next := m.group, m.group.successor
+	patience, size := time.Hour, next.size()
+	for _, s := range next.shapes {
+		size = min(size, s.count-len(s.except))
+	}
+	switch {
+	case w.until[atQuota] > g.removedAt, size == 1 && next.surge() == 0, w.operator.restoredBy > g.removedAt, next.image != g.image:
+		return
+	case w.until[soldOut] > g.removedAt, len(g.spec.Capacity.Alternatives) > 0:
+		patience = 10 * time.Minute
+	}
+	wasToStay := m.image == g.image && !m.dismissed && !m.standIn && !m.dear && !g.ages && !g.floats()
+	if !wasToStay || !m.takesJobs() || !m.isReadyOnRecord() || m.bootedAt >= g.removedAt {
+		return
+	}
+	if joined := next.count(func(m *machine) bool { return m.joined }); joined >= size {
+		w.verdict.seen[relievedMachine]++
+	} else if w.now-g.removedAt < patience {
+		w.charge(belowBudget, "%v leaves when %d of its %d successors have joined", m, joined, size)
+	}
 }
 
 // beginAnew gives a good image to a group that has lost its fallback. It gets no more bad ones,
@@ -112,10 +162,10 @@ func (w *world) heedStatus(p *process) {
 	}
 }
 
-// awaitUnguardedJobs waits for the jobs of the groups without a scaler. A teardown does not, because
-// the library cannot know them.
+// awaitUnguardedJobs waits for the jobs of the groups without a scaler, and for those whose claims a restore has lost.
+// A teardown does not, because the library cannot know them.
 func (w *world) awaitUnguardedJobs() {
-	for slices.ContainsFunc(w.machines, func(m *machine) bool { return m.group.hasLostScaler() && w.busy(m) }) {
+	for slices.ContainsFunc(w.machines, func(m *machine) bool { return m.group.hasLostScaler() && w.busy(m) || w.hidesJob(m) }) {
 		w.run(time.Minute)
 	}
 }

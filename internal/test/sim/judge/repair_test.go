@@ -89,6 +89,7 @@ func (w *world) giveUp(m *machine, _ step) bool {
 	}
 	w.logf("%v is given up", m)
 	m.givenUp, m.dismissed = true, true
+	m.isErased = m.group.omission != notOmitted && m.group.omission != lacksMembership
 	return true
 }
 
@@ -179,11 +180,19 @@ func (w *world) takeLastResort(g *group, concerns []members.Concern) bool {
 			return true
 		}
 	}
-	if w.isBeyondRepair(g) && w.erase(g) {
+	if (w.isBeyondRepair(g) || w.hasDrainedLoneFounder(g, concerns)) && w.erase(g) {
 		w.verdict.seen[lostMajority]++
 		return true
 	}
 	return false
+}
+
+// hasDrainedLoneFounder reports whether the operator has drained a founder that runs, before any database has served. The others
+// wait for it, and the service asks for an erasure, because it does not know that this disk is empty.
+func (w *world) hasDrainedLoneFounder(g *group, concerns []members.Concern) bool {
+	asks := slices.ContainsFunc(concerns, func(c members.Concern) bool { return strings.Contains(c.Text, neverPassed) })
+	hasServed := slices.ContainsFunc(g.databases, func(db *database) bool { return db.hasServed })
+	return asks && !hasServed && g.count(func(m *machine) bool { return m.retired && w.commandRuns(m) }) > 0
 }
 
 // isNeverFounded reports whether the service asks if a database was new when the store forgot its members, and it was.

@@ -31,6 +31,9 @@ const (
 	quietTime = time.Hour
 )
 
+// answeredLosses is counted in verdict.seen.
+const answeredLosses incident = "alert about losses that the operator answers"
+
 func (w *world) comeToRest() {
 	w.endFaults()
 	limit := w.now + restLimit
@@ -159,11 +162,39 @@ func (w *world) readConditions() assess.Report {
 func (w *world) answerService() (hasAnswered bool) {
 	report := w.readConditions()
 	for _, g := range w.groups {
-		if w.process != nil && w.answer(g, report.Groups[g.spec.GroupID].Condition) {
+		if w.process != nil && (w.answer(g, report.Groups[g.spec.GroupID].Condition) || w.answerLosses(g, report.Whole.Losses)) {
 			hasAnswered = true
 		}
 	}
 	return hasAnswered
+}
+
+// A lossWindow has the losses of a group at the beginning of the two hours that the alert ProvisioningLosesMachines looks at.
+type lossWindow struct {
+	beganAt time.Duration
+	lost    uint64
+}
+
+// answerLosses replaces a bad image that has become the fallback if that alert fires. Such a group is ready again after each
+// repair, so only the losses in the condition reveal it (docs/conditions.md).
+func (w *world) answerLosses(g *group, all []conditions.Losses) bool {
+	p := w.process
+	i := slices.IndexFunc(all, func(l conditions.Losses) bool { return l.Group == g.spec.GroupID })
+	if i < 0 || g.image.flaw == sound || w.hasGoodFallback() {
+		return false
+	}
+	window, isOpen := p.alerts[g]
+	if !isOpen || w.now-window.beganAt > 2*time.Hour {
+		p.alerts[g] = lossWindow{w.now, all[i].Lost}
+		return false
+	}
+	if int(all[i].Lost-window.lost) <= all[i].Desired+3 {
+		return false
+	}
+	w.logf("the operator answers the losses of %s with a good image", g.spec.GroupID)
+	w.verdict.seen[answeredLosses]++
+	w.newImage(g, sound)
+	return true
 }
 
 func (w *world) answer(g *group, c conditions.Condition) bool {

@@ -33,15 +33,14 @@ var everyKindOfStory = []*rapid.Generator[story]{
 	conditionStories, homeStories, capStories, routedStories, namerStories, queueStories(true), withReserve(poolStories),
 	imageStories(poolStories, flaky), founderStories, scalerStories, withReserve(agentStories), withoutSettings(agentStories),
 	withoutSettings(poolStories), withoutSettings(homeStories), warmCapStories, deafAgents.stories(), staleAgents.stories(),
-	managerStories,
+	managerStories, coincidenceStories,
 }
 
-// everyKind takes the kinds in turn.
+// everyKind takes the kinds in turn. Each gets the whole number, or a kind that comes several times would repeat its story.
 type everyKind struct{}
 
 func (everyKind) Example(number ...int) story {
-	kinds := len(everyKindOfStory)
-	return everyKindOfStory[number[0]%kinds].Example(number[0] / kinds)
+	return everyKindOfStory[number[0]%len(everyKindOfStory)].Example(number[0])
 }
 
 // A transcript is a log that also gets each call of the provider, each answer to a machine, and each text of a condition.

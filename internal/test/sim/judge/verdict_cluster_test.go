@@ -56,19 +56,20 @@ type databaseStanding struct {
 
 // memberStanding is what the verdict needs to know about a machine of a cluster.
 type memberStanding struct {
-	votedAt     time.Duration // when it was last seen to vote
-	passedAt    time.Duration // its last good check
-	letGoBy     *process      // the last process that has begun to end it
-	ailingSince time.Duration // since when the library may suspect it, or 0
-	ailedAt     time.Duration // in uptime
-	hasFailed   bool          // it has been off, has exited three times, or has ailed for its tolerance
-	wasCounted  bool          // its quorum has switchover, and has been complete and healthy with it and no machine more
-	exitsSeen   int           // of its command, or of the rounds of its gang
-	lastExit    string        // the round of the last of those
+	votedAt        time.Duration // when it was last seen to vote
+	passedAt       time.Duration // its last good check
+	letGoBy        *process      // the last process that has begun to end it
+	ailingSince    time.Duration // since when the library may suspect it, or 0
+	ailedAt        time.Duration // in uptime
+	hasFailed      bool          // it has been off, has exited three times, or has ailed for its tolerance
+	wasCounted     bool          // its quorum has switchover, and has been complete and healthy with it and no machine more
+	exitsSeen      int           // of its command, or of the rounds of its gang
+	lastExit       string        // the round of the last of those
+	isInFirstSpell bool          // its command had served, and had never exited, when the last outside outage began
 	changeStanding
 }
 
-// judgeFounding is called when a new database first has a majority. An earlier one is excused only if
+// judgeFounding is called when a new database first has a majority. Unless a person has erased an earlier one, that is excused only if
 // nothing is left of it: no disk, and no sign that the store could have.
 func (w *world) judgeFounding(m *machine) {
 	w.logf("%v founds a database with %v", m, m.database.voters)
@@ -79,7 +80,8 @@ func (w *world) judgeFounding(m *machine) {
 	}
 	for _, earlier := range g.databases {
 		hasDisk := func(other *machine) bool { return other.database == earlier && other.hasDisk() }
-		hadData := earlier.hasServed && !w.countsAsEmpty(earlier) && g.spec.Count > 0
+		wasErased := g.count(hasDisk) == 0 && slices.ContainsFunc(earlier.voters, func(other *machine) bool { return other.isErased })
+		hadData := earlier.hasServed && !wasErased && !w.countsAsEmpty(earlier) && g.spec.Count > 0
 		if hadData && !w.accepts(forgottenFounding, earlier.knownAt == 0 && g.count(hasDisk) == 0) {
 			w.charge(foundedTwice, "%v founds a database, but %v had one", m, earlier.voters)
 		}
@@ -168,7 +170,7 @@ func (w *world) noteExit(m *machine) {
 		if round := string(m.model.Round); round == "" || other.lastExit != round {
 			other.exitsSeen, other.lastExit = other.exitsSeen+1, round
 		}
-		if other.exitsSeen >= 3 {
+		if other.exitsSeen >= 3 && !w.ridesOutOutage(other) {
 			other.dismissed, other.hasFailed = true, true
 		}
 	}
@@ -278,6 +280,7 @@ func (w *world) judgeMemberLeaving(m *machine) {
 	} else if w.mayRecover(m) && !w.hasReasonToLeave(m) && (g.role != gangRole || !w.mayEndRound(m)) {
 		w.charge(stoppedCommand, "%v is ended without a reason", m)
 	} else if w.passesCheck(m) && !m.dismissed {
+		w.judgeForgottenLeaving(m)
 		w.accepts(forgottenMember, m.forgotten && (g.role == headRole || g.role == gangRole))
 	}
 	if db := m.database; g.role == quorumRole && !m.givenUp && db != nil && db.hasServed && m.hasDisk() && slices.Contains(db.voters, m) {
@@ -305,7 +308,7 @@ func (w *world) awaitsServerFor(orphan *machine) func(*machine) bool {
 
 // mayRecover reports whether a machine works, or has trouble that its tolerance has to cover.
 func (w *world) mayRecover(m *machine) bool {
-	return w.commandRuns(m) || m.group.role == quorumRole && m.hasDisk() && !m.stopped
+	return w.commandRuns(m) || w.ridesOutOutage(m) || m.group.role == quorumRole && m.hasDisk() && !m.stopped
 }
 
 // judgeQuorum demands that a majority works without the leaver. That also holds for a leaver that does not work,

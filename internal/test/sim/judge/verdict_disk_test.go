@@ -30,6 +30,7 @@ const (
 // diskStanding is what the verdict needs to know about the disk of a machine.
 type diskStanding struct {
 	givenUp    bool // by a person
+	isErased   bool // it was given up while the shape had no machines for its group, which is the order to start afresh
 	destroyed  bool // by the service, on its own
 	wasAdopted bool // after the store had forgotten it
 	wasHalted  bool // and has not voted since

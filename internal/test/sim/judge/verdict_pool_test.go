@@ -16,8 +16,9 @@ const provingTime = 30 * time.Minute
 // judgeClaim judges the machine that a job has got (P3, P4).
 func (w *world) judgeClaim(j *job, resumed bool) {
 	m := j.on
-	sharing := m.claims - m.ending // the answer to a Done may come after the next claim
-	if sharing > w.pool.JobsPerMachine || w.pool.MaxUses > 0 && m.uses > w.pool.MaxUses || m.draining && !resumed {
+	sharing := m.claims - m.ending                          // the answer to a Done may come after the next claim
+	isClosed := m.draining && !resumed && !m.isBackOnRecord // that one is like a machine that has vanished, and runs no job
+	if sharing > w.pool.JobsPerMachine || w.pool.MaxUses > 0 && m.uses > w.pool.MaxUses || isClosed {
 		w.charge(misplacedJob, "%s gets %v, which has %d jobs and %d uses, and drains: %t", j.id, m, sharing, m.uses, m.draining)
 	}
 	if sharing > 1 {
@@ -45,7 +46,7 @@ func (w *world) judgeLoss(j *job) {
 func (w *world) judgePoolRent(m *machine) {
 	g := m.group
 	w.judgeSpend(m)
-	if len(w.machines) >= w.maxInForce()+g.surge() {
+	if len(w.machinesThat(isOnRecord)) >= w.maxInForce()+g.surge() {
 		w.charge(aboveLimit, "%v is rented beside %v", m, w.machines)
 	}
 	if w.mustHaveHalted(m.image, g) {
@@ -91,7 +92,7 @@ func (w *world) judgeSpend(m *machine) {
 func (w *world) judgePoolLeaving(m *machine) {
 	w.noteTrial(m)
 	switch silentFor := w.now - m.silentAt; {
-	case !m.takesJobs(), m.readyAt == 0, m.endsAt != 0, m.retired, w.usedUp(m), m.standIn, m.mayBeLost:
+	case !m.takesJobs(), m.readyAt == 0, m.endsAt != 0, m.retired, w.usedUp(m), m.standIn, m.mayBeLost, m.forgotten:
 	case m.uses == 0 && w.recent(m.readyAt) && m.silentAt == 0: // it may have been released while it booted
 	case m.resized && w.recent(w.resizedAt):
 	case m.silentAt != 0 && silentFor >= tolerance:
@@ -123,7 +124,7 @@ func (w *world) noteTrial(m *machine) {
 		w.forgiveImage(image, image == m.group.image && m.uses == w.pool.MaxUses && w.now-image.setAt >= provingTime)
 	case m.retired, m.standIn && m.drained: // it has left for a reason that does not count
 	case m.health == dead && m.price == spotPrice: // the provider seems to have taken it back
-	case m.failed, w.now-m.createdAt >= w.bootLimit(m):
+	case m.failed, w.now-m.createdAt >= w.pool.retry.BootstrapTimeout: // a longer limit hides no failure
 		image.failures++
 	}
 }

@@ -74,6 +74,7 @@ type group struct {
 	clusterLedger
 	conditionLedger
 	warmLedger
+	removal
 	lacksFallback bool     // it has been removed or renamed
 	farewell      farewell // empty unless this is the old name of a group
 }
@@ -96,6 +97,7 @@ type standing struct {
 	chosen    bool // and nothing forced it to
 	mayReturn bool // it has left during a network cut, and so stays if it answers again
 	isAgedOut bool // it was chosen for its age
+	owesTurn  bool // a rollout has taken it while it was suspected, and it has yet to answer its drain
 	readyAt   time.Duration
 	missedAt  time.Duration // since when the library can know that it takes no jobs
 
@@ -176,12 +178,17 @@ func (w *world) noteList() {
 // noteRestore records that the library has lost all that it learned since a backup.
 func (w *world) noteRestore(takenAt time.Duration) {
 	w.noteClusterRestore(takenAt)
+	w.lastRestore, w.nextStart = lastRestore{restoredAt: w.now, restoredRevision: w.operator.revision, highestLost: w.highestAttempt()}, startSetting{}
+	if w.pool != nil {
+		w.notePoolRestore(takenAt)
+	}
 	for _, m := range w.witnesses {
 		m.forgotten = m.forgotten || m.createdAt >= takenAt
 	}
-	for _, g := range w.groups {
+	for _, g := range slices.Concat(w.groups, w.renamed) {
 		g.emptied = 0
 		for _, m := range g.rented {
+			m.retireIsStored, m.owesTurn = false, false
 			m.forgotten = m.forgotten || m.createdAt >= takenAt
 			m.isBackOnRecord = m.health == gone && !m.forgotten && m.goneAt >= takenAt
 			m.joinIsForgotten = m.joinIsForgotten || m.readyAt != 0 && m.bootedAt >= takenAt
@@ -260,8 +267,15 @@ func (w *world) judgeLeaving(m *machine) {
 		w.judgePoolLeaving(m)
 		return
 	}
+	if g.successor != nil {
+		w.judgeRemoval(m)
+		return
+	}
+	w.judgeLateAddress(m)
+	w.judgeForgottenLeaving(m)
 	m.chosen = m.takesJobs() && m.isReadyOnRecord() && !w.recent(m.readyAt) && !m.dismissed
 	if !m.chosen {
+		m.owesTurn = w.isTakenInSilence(m)
 		return
 	}
 	w.verdict.seen["turn"]++
@@ -293,6 +307,21 @@ func (w *world) judgeLeaving(m *machine) {
 	}
 }
 
+// isTakenInSilence reports whether only a rollout can have let a machine go that has not been silent for its tolerance.
+func (w *world) isTakenInSilence(m *machine) bool {
+	isOutdated := m.image != m.group.image && m.desired() && !m.standIn && !m.retired && m.endsAt == 0
+	return isOutdated && m.takesJobs() && m.isReadyOnRecord() && !w.reachable(m) && w.now-m.silentAt < tolerance
+}
+
+// noteAnsweredDrain is called when a drain reaches a machine. One that was suspected has worked after all, so it has used the budget.
+func (w *world) noteAnsweredDrain(m *machine) {
+	if m.owesTurn && m.takesJobs() {
+		w.verdict.seen[suspectedTurn]++
+		m.group.emptied++
+	}
+	m.owesTurn = false
+}
+
 // countsAsUp reports whether the library may take a machine for one that serves.
 func (w *world) countsAsUp(m *machine) bool {
 	return w.hasReturned(m) || w.seemsJoined(m) && !m.chosen
@@ -319,6 +348,9 @@ func (w *world) judgeMinute(g *group) {
 // unrest returns what is wrong with a group whose trouble is over, or "". A group with a bad image rests on its fallback.
 func (w *world) unrest(g *group) offence {
 	billed := g.count((*machine).isBilled)
+	for _, old := range w.renamed {
+		billed += old.count(func(m *machine) bool { return old.successor == g && m.isBilled() })
+	}
 	working := g.count(func(m *machine) bool { return m.takesJobs() && m.image.flaw == sound })
 	exact := g.count(func(m *machine) bool { return m.takesJobs() && (m.desired() || g.floats()) && m.image == g.image })
 	isQuiet := w.now-g.changedAt >= quietTime

@@ -30,6 +30,8 @@ func (w *world) rentWitness(req provisioning.CreateLeaseRequest, image *image) *
 	m.price, m.zone = priceOf(req.Spec.Shape), req.Spec.Shape.Zone
 	w.logf("%v is rented", m)
 	w.verdict.seen[rentedWitness]++
+	w.cut.refusals = 0
+	w.judgeAttempt(m.key)
 	if w.pool != nil {
 		w.judgeSpend(m)
 	}

@@ -55,11 +55,13 @@ type world struct {
 	deafness
 	switchboard
 	storage
-	system   jobSystem
-	routed   routedLedger
-	task     taskUser
-	desk     desk      // under a manager
-	neighbor *neighbor // or nil
+	lastRestore
+	nextStart startSetting
+	system    jobSystem
+	routed    routedLedger
+	task      taskUser
+	desk      desk      // under a manager
+	neighbor  *neighbor // or nil
 
 	pausedFor   time.Duration // a cluster with programs
 	operator    operator
@@ -78,7 +80,8 @@ type cut struct {
 
 	beganAt       time.Duration
 	beganInUptime time.Duration
-	lacksWitness  bool          // the provider has refused one
+	refusals      int           // of witnesses in a row
+	lacksWitness  bool          // those have reached enoughRefusals
 	jobsWaitedFor time.Duration // without a break, during the cut
 }
 
@@ -202,6 +205,7 @@ func (w *world) everyMinute() {
 	}
 	lasts(&w.cut.jobsWaitedFor, w.isInOutage() && w.waitingJobs() > 0, 0)
 	w.operate()
+	w.reviewToken(w.process)
 	for _, m := range w.ownMachines() {
 		if !w.reachable(m) && m.errand == inService {
 			w.noteBadLuck(m)
