@@ -27,7 +27,7 @@ import (
 func filesOf(version string) fs.FS { return fstest.MapFS{"app": {Data: []byte(version), Mode: 0o644}} }
 
 func (w *world) archiveOf(version string) *archive.Archive {
-	files, err := archive.Pack(filesOf(version), nil)
+	files, err := archive.PackScreened(filesOf(version), nil)
 	require.NoError(w.t, err)
 	return files
 }

@@ -8,6 +8,7 @@ package checkout
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
@@ -53,8 +54,9 @@ func (s Source) Pack() (p Packed, err error) {
 	p.source = s
 	git, err := s.askGit()
 	if err != nil {
-		p.refusal = fmt.Errorf(`%w; install git, or add "." to Include to ship what it ignores`, err)
+		p.refusal = fmt.Errorf(`%w; correct that, or add "." to Include to ship what git ignores`, err)
 	}
+	hasFile := false
 	p.Archive, err = archive.PackScreened(s.Files, func(name string, isDir bool) bool {
 		if s.Ignore != nil && s.Ignore(name) {
 			return true
@@ -63,8 +65,12 @@ func (s Source) Pack() (p Packed, err error) {
 		if leavesOut && !s.wasLeftOut(name, isDir) {
 			p.withheld = append(p.withheld, name)
 		}
+		hasFile = hasFile || !leavesOut && !isDir
 		return leavesOut
 	})
+	if !hasFile && p.withheld != nil {
+		p.refusal = cmp.Or(p.refusal, errors.New(`all files are hidden or ignored by git; add "." to Include to ship what git ignores`))
+	}
 	p.refusal = cmp.Or(p.refusal, p.whyCommandFails())
 	return p, err
 }
@@ -121,8 +127,8 @@ func (p *Packed) whyCommandFails() error {
 			if len(command) == 0 || !strings.Contains(command[0], "/") || !isWithin(path.Clean(command[0]), name) {
 				continue
 			}
-			if _, err := fs.Stat(p.source.Files, path.Clean(command[0])); err == nil && !archive.Hidden(name, false) {
-				return fmt.Errorf("a command runs %s, but git ignores %q; add that to Include, or to Ignore if the setup makes it", command[0], name)
+			if _, err := fs.Stat(p.source.Files, path.Clean(command[0])); err == nil {
+				return fmt.Errorf("a command runs %s, but %q is hidden or ignored by git; add that to Include, or to Ignore if the setup makes it", command[0], name)
 			}
 		}
 	}

@@ -32,7 +32,8 @@ type spell struct {
 }
 
 func (r *Record) addToSpell(now time.Time) {
-	if r.spell.beganAt.IsZero() {
+	hasRecovered := r.spell.limitAt.IsZero() && r.lastGap >= steadyTime
+	if r.spell.beganAt.IsZero() || hasRecovered {
 		r.spell = spell{beganAt: now, isExcusable: !r.wasExcused && !r.all.hasLimit()}
 	}
 	if r.spell.limitAt.IsZero() && r.all.hasLimit() {

@@ -41,6 +41,16 @@ func TestHowLongASpecOnTrialIsExcused(t *testing.T) {
 	}
 }
 
+func TestExitsThatAreMinutesApartAreNoSpell(t *testing.T) {
+	machines := []Candidate{{Record: new(Record), ReadyAt: epoch, HasServed: true}}
+	for i := range time.Duration(Limit) {
+		now := epoch.Add(i * 150 * time.Second)
+		machines[0].Add(now)
+		ReviewSpells(machines, now)
+	}
+	require.False(t, machines[0].IsExcused())
+}
+
 func TestOnlyOneSpellIsExcused(t *testing.T) {
 	machines := []Candidate{{Record: new(Record), ReadyAt: epoch, HasServed: true}}
 	require.Equal(t, 2*time.Minute, exitUntilFailure(machines, epoch, 2*time.Minute))

@@ -57,6 +57,17 @@ func TestAPoolThatIsMovedByABackupServesAtOnce(t *testing.T) {
 	}
 }
 
+func TestARestoredPoolRepairsAHungMachine(t *testing.T) {
+	play(t, func(w *world) {
+		config := pool.Config{Max: 1, Warm: 1, MaxJobTime: 6 * hour}
+		w.runPool(config)
+		jobs := w.restorePool(w.store.Backup(), config)
+		w.hang(true, w.live()...)
+		time.Sleep(5 * minute)
+		assert.Less(w.t, w.firstJob(jobs), 75)
+	})
+}
+
 // The pool has no warm machines. Its last jobs end just before the move, and the next comes half an hour after it.
 func TestAMovedPoolWithSpareMachinesServesAtOnce(t *testing.T) {
 	play(t, func(w *world) {

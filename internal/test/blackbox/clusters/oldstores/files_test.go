@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -59,19 +60,33 @@ func TestIncludeTakesPathsBack(t *testing.T) {
 	require.ErrorIs(t, err, provisioning.ErrInvalidConfig)
 }
 
-func TestACommandThatGitIgnoresIsRefused(t *testing.T) {
-	dir := checkout(t, map[string]string{"main.go": "", ".gitignore": "bin\n", "bin/server": "", ".env": ""})
-	playHome(t, func(t *testing.T, w *homeWorld) {
-		m, _, _ := w.manage(context.Background(), new(fakebackend.Store), true)
-		app := serving(1, members.Group{Program: &members.Program{Files: os.DirFS(dir)}})
-		app.Members.Program.Command = []string{"./bin/server"}
-		err := m.Apply(t.Context(), "c", clusters.Spec{Groups: clusters.Groups{"app": app}})
-		require.ErrorIs(t, err, provisioning.ErrInvalidConfig)
-		require.ErrorContains(t, err, `git ignores "bin"`)
+func TestFilesThatCannotWorkAreRefused(t *testing.T) {
+	dir := checkout(t, map[string]string{"main.go": "", ".gitignore": "bin\ndist/*\n.venv\n", "bin/a": "", "dist/a.js": "", ".venv/python": "", ".env": ""})
+	for name, c := range map[string]struct {
+		edit    func(*members.Program)
+		include string
+	}{
+		"an ignored command":      {func(p *members.Program) { p.Command = []string{"./bin/a"} }, "bin"},
+		"an ignored health check": {func(p *members.Program) { p.Health = []string{"bin/a"} }, "bin"},
+		"no file at all":          {func(p *members.Program) { p.Files = os.DirFS(dir + "/dist") }, "."},
+		"a hidden command that Ignore has spared": {func(p *members.Program) {
+			p.Command, p.Ignore = []string{".venv/python"}, func(string) bool { return false }
+		}, ".venv"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			playHome(t, func(t *testing.T, w *homeWorld) {
+				m, _, _ := w.manage(context.Background(), new(fakebackend.Store), true)
+				app := serving(1, members.Group{Program: &members.Program{Files: os.DirFS(dir)}})
+				c.edit(app.Members.Program)
+				err := m.Apply(t.Context(), "c", clusters.Spec{Groups: clusters.Groups{"app": app}})
+				require.ErrorIs(t, err, provisioning.ErrInvalidConfig)
+				require.ErrorContains(t, err, strconv.Quote(c.include))
 
-		app.Members.Program.Include = []string{"bin"}
-		w.reach(m, "c", clusters.Groups{"app": app})
-	})
+				app.Members.Program.Include = []string{c.include}
+				require.NoError(t, m.Apply(t.Context(), "c", clusters.Spec{Groups: clusters.Groups{"app": app}}))
+			})
+		})
+	}
 }
 
 // deployers deploy some files as the next process of a service would, and return the error.
@@ -132,7 +147,7 @@ func TestWithoutGitOnlyChangedFilesOfACheckoutAreRefused(t *testing.T) {
 				require.NoError(t, os.WriteFile(filepath.Join(dir, "app.py"), []byte("2"), 0o644))
 				err := deploy(w, store, os.DirFS(dir))
 				require.ErrorIs(t, err, provisioning.ErrInvalidConfig)
-				require.ErrorContains(t, err, "install git")
+				require.ErrorContains(t, err, "git")
 				require.EqualValues(t, 2, w.starts.Load())
 			})
 		})

@@ -171,7 +171,8 @@ func TestDeadAgentsAreReplacedInTime(t *testing.T) {
 		}
 		took := w.Now().Sub(began)
 		t.Log(dead, took)
-		assert.True(t, took <= limit && w.rented("v1") == 40+dead+1, "%d dead agents take %v and %d machines", dead, took, w.rented("v1")-40)
+		standIns := w.rented("v1") - 40 - dead
+		assert.True(t, took <= limit && standIns == min(dead, 16), "%d dead agents take %v and %d stand-ins", dead, took, standIns)
 	}
 }
 

@@ -173,6 +173,8 @@ func TestAPersonChoosesAmongSeveralMachinesOfASlot(t *testing.T) {
 func TestASuccessorThatHasServedGoesOnlyAtAPersonsWord(t *testing.T) {
 	play(t, 1, func(w *world) {
 		old := w.Live("db")[0]
+		w.Controller.Lost(w.In("app").Key.Token(), "it would refute the lists of the other account")
+		w.Pass(10 * minute)
 		w.Do(func() { w.OtherAccount, w.HiddenUpTo, old.Cut, w.copyTime = true, 2, true, 0 })
 		w.Pass(50 * minute)
 		w.Do(func() { w.OtherAccount, old.Cut = false, false })
