@@ -15,7 +15,7 @@ func TestWhatStaysBilledWithoutTheService(t *testing.T) {
 		kind         providers.Kind
 		groups, want string
 	}{
-		{"ec2", job, `^h: .* terminate themselves with those of its last task.*\ng: .* terminate themselves 7h10m0s after the run has begun`},
+		{"ec2", job, `^h: .* terminate themselves with those of its last task.*\ng: .* terminate themselves 12h10m0s after the run has begun`},
 		{"gce", job, "Their disks stay billed"},
 		{"vastai", job, "destroy themselves"},
 		{"hetzner", job, `^h: .* stay billed\ng: .* stop the command at maxDuration, but stay billed$`},
