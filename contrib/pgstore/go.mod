@@ -5,8 +5,8 @@ go 1.27.0
 require (
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270109060600-05094373ae6a
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270109060600-05094373ae6a
+	github.com/swactor/provisioning v0.0.0-20270110020623-5f5a961becac
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270110020623-5f5a961becac
 )
 
 require (
