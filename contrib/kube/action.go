@@ -121,11 +121,8 @@ func (s *syncer) claim(ctx context.Context, c clusters.Cluster, storeUID string)
 	if err := s.checkStoreUID(storeUID); err != nil {
 		return err
 	}
-	if c.Controller == nil {
-		s.isClaimed = true
-		return nil
-	}
-	return c.Controller.Claim(ctx)
+	s.isClaimed = s.isClaimed || c.Controller == nil
+	return s.term.ClaimCluster(ctx, s.tracked.cluster)
 }
 
 // resume first lets the quorums take their members back. Otherwise it would rent other machines for their slots.

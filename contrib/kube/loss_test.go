@@ -265,6 +265,10 @@ func TestAnOldBackupDoesNotShrinkAFleet(t *testing.T) {
 		s.expect("a", condition.StoreOutdated, 5)
 		require.Zero(s.T, s.cloud.Destroyed("m-4"))
 
+		if !s.spec.Quorum { // Its machines report to nobody.
+			s.follow("a", "/claim=")
+			time.Sleep(settleTime)
+		}
 		s.follow("a", "/resume=")
 		time.Sleep(settleTime)
 		require.EqualValues(s.T, "True", s.Ready(named("a")).Status)

@@ -109,7 +109,7 @@ func keepAndDeleteFleet(t *testing.T, kept leftovers) {
 	s := restoreReleased(t, kept, kept.Backup)
 	s.start()
 	s.expectSoon("a", condition.StoreOutdated, 3) // as with each backup whose machines report to nobody
-	s.follow("a", "/resume=")
+	s.follow("a", "/claim=")
 	s.expectSoon("a", condition.Available, 3)
 	s.requireFirstMachines()
 

@@ -21,7 +21,7 @@ var blameScenarios = []scenario{
 	{name: "witnessed", program: loneServer, reach: fromReady(1, hearWitness), then: trustWitness},
 	{
 		name: "witnesses-are-refused", program: loneServer, trouble: soldOut,
-		reach: fromReady(1, refuseWitnesses), then: giveUpWithoutWitness, underWay: []string{"rent w/witness-0"},
+		reach: fromReady(1, refuseWitnesses), then: giveUpWithoutWitness,
 	},
 	{
 		name: "command-is-tested", program: loneServer, trouble: databaseIsDown,
