@@ -42,7 +42,7 @@ func TestScriptAtTheLimit(t *testing.T) {
 
 // The host needs 15 minutes to pull the image.
 func TestShortEndpointTimeoutIsLogged(t *testing.T) {
-	for timeout, warnings := range map[time.Duration]int{0: 1, time.Hour: 0} {
+	for timeout, warnings := range map[time.Duration]int{10 * time.Minute: 1, 0: 0, time.Hour: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			server, log, g := newServer(10), new(strings.Builder), group
 			server.BootAfter(1e9)
