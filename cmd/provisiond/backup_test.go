@@ -69,8 +69,7 @@ func TestMachinesThatAnEmptyStoreLacksAreStillBilled(t *testing.T) {
 	s.remove("provisiond.state/store.db")
 	assert.Regexp(t, "FAIL  the provider here\n.*2 machines are billed for this run that the store lacks", s.refuses("check"))
 	assert.False(t, s.has("provisiond.state/store.db"))
-	s.put("setup.sh", "#!/bin/sh\n")
-	s.edit("count: 2", "count: 2, userDataFile: setup.sh") // or the slots would take the machines back
+	s.edit("count: 2", "count: 2, shape: {image: other}") // or the slots would take the machines back
 	s.start()
 	s.awaitStatus("paused")
 	assert.Contains(t, s.refuses("check"), "the run is paused")

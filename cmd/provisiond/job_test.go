@@ -175,7 +175,7 @@ groups:
     task: {maxDuration: 6h, outputs: results}
 `)
 	s.run("check")
-	assert.Regexp(t, `at most 6\.2 machine-hours.*without the service, at most 7\.2`, s.refuses("plan"))
+	assert.Regexp(t, `at most 6\.2 machine-hours.*without the service, at most 12\.2`, s.refuses("plan"))
 
 	// A new account has no quota for GPUs, which the short log must not hide.
 	s.edit("via: ssh}", fmt.Sprintf("via: ssh, listen: %q}\npage: {listen: %q}", s.home, s.page))
