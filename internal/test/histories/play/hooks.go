@@ -66,10 +66,12 @@ func (s *supervisor) LastWord(_ context.Context, key provisioning.ExternalKey) e
 	return s.beforeDestroy(key)
 }
 
-func (s *supervisor) SetSize(size int, _ func())             { s.process.sizes[s.group] = size }
-func (*supervisor) Secrets() map[string]string               { return nil }
-func (*supervisor) HasResized(*provisioning.Controller) bool { return false }
-func (*supervisor) IsAtSize(*provisioning.Controller) bool   { return true }
+func (s *supervisor) SetSize(size int, _ func())               { s.process.sizes[s.group] = size }
+func (*supervisor) Secrets() map[string]string                 { return nil }
+func (*supervisor) ProgramDigest() string                      { return "" }
+func (*supervisor) KeepStoredProgram(*provisioning.Controller) {}
+func (*supervisor) HasResized(*provisioning.Controller) bool   { return false }
+func (*supervisor) IsAtSize(*provisioning.Controller) bool     { return true }
 
 // A keeper has at most one group.
 type keeper struct{ supervisor *supervisor }
