@@ -242,7 +242,7 @@ func (w *world) judgeReservedLeaving(m *machine) {
 	case m.dear, g.ages && w.now-m.createdAt >= maxAge*9/10, g.floats():
 	case m.image == g.image:
 		w.charge(spoiledReserve, "%v is %q, and is as desired", m, m.errand)
-	case g.surge() > 0 && g.spec.Rollout.MaxUnavailable == 0 && !w.hasSuccessor(m): // V7
+	case g.surge() > 0 && g.spec.Rollout.MaxUnavailable == 0 && !w.hasSuccessor(m) && !w.hasWorkingStandIn(g): // V7
 		w.charge(spoiledReserve, "%v leaves before another image has worked", m)
 	default:
 		w.verdict.seen[replacedStopped]++

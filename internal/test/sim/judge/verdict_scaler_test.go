@@ -92,15 +92,21 @@ func (w *world) judgeBusyDrain(m *machine) {
 	if m.leaving {
 		decidedAt = m.leftAt
 	}
-	seemedHung := w.accepts(loneAgent, w.pool.Max == 1 && decidedAt < max(w.system.until[listsNobody], w.system.until[listsAllOffline])+reactionTime)
-	hasOtherReason := m.seemedIdle || m.leftSilent || seemedHung || m.dear || m.standIn || m.resized || m.wasUnwanted || g.ages || g.floats() || w.operator.tearsDown || w.system.doubted
+	lieEndsAt := max(w.system.until[listsNobody], w.system.until[listsAllOffline])
+	seemedHung := w.accepts(loneAgent, w.pool.Max == 1 && decidedAt < lieEndsAt+reactionTime)
+	wasDoubted := w.system.doubted || w.system.troubledAt <= decidedAt && decidedAt < lieEndsAt // the call may come after the lie
+	hasOtherReason := m.seemedIdle || m.leftSilent || seemedHung || m.dear || m.standIn || m.resized || m.wasUnwanted || g.ages || g.floats() || w.operator.tearsDown || wasDoubted
 	if r := g.spec.Rollout; r.Surge == 0 || r.MaxUnavailable > 0 || m.image == g.image || hasOtherReason || !w.fit(m) || !w.isConnected(m) {
 		return
 	}
-	hasOldStandIn := g.count(func(other *machine) bool { return other.standIn && !other.leaving && w.isConnected(other) }) > 0
-	if w.verdict.seen["turn of a busy agent"]++; !m.superseded && !hasOldStandIn {
+	if w.verdict.seen["turn of a busy agent"]++; !m.superseded && !w.hasWorkingStandIn(g) {
 		w.charge(withoutCanary, "%v works", m)
 	}
+}
+
+// hasWorkingStandIn reports whether a group can spare a machine, even if no new image has worked yet.
+func (w *world) hasWorkingStandIn(g *group) bool {
+	return g.count(func(m *machine) bool { return m.standIn && !m.leaving && w.isConnected(m) }) > 0
 }
 
 func (w *world) noteCanaries() {
