@@ -30,7 +30,7 @@ func TestEveryPartOfAShapeRefusesUnknownFields(t *testing.T) {
 }
 
 func TestARequestWithALaterShapeIsRead(t *testing.T) {
-	q := decodeRequest("key", []byte(`{"kind":"submit with later fields","laterShape":{"runId":"a","groups":[{"groupId":"w","shape":{"zone":"b"}}]}}`))
+	q := decodeRequest("key", []byte(`{"kind":"submit with later fields","laterShape":{"runId":"a","groups":[{"groupId":"w","count":1,"shape":{"zone":"b"}}]}}`))
 	require.NoError(t, q.unreadable)
 	require.Equal(t, submit, q.Kind)
 	require.Equal(t, "b", q.Shape.Groups[0].Shape.Zone)
