@@ -178,6 +178,9 @@ func (w *world) expectChanges(patterns ...string) {
 		return isMatch
 	}
 	unexpected := slices.DeleteFunc(slices.Clone(changes), func(change string) bool {
+		if machine, isDrain := strings.CutPrefix(change, "drain "); isDrain && slices.Contains(patterns, "destroy "+machine) {
+			return true // It may or may not report before its destroy.
+		}
 		return slices.ContainsFunc(patterns, func(pattern string) bool { return matches(pattern, change) })
 	})
 	missing := slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
