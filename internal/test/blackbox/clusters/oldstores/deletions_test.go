@@ -149,3 +149,34 @@ func TestALateDeleteOnACopyIsRefused(t *testing.T) {
 		require.Error(t, staging.Delete(within(t, time.Hour), "c"))
 	})
 }
+
+// The moved service cannot read its secrets, so its clusters have no controller that could hear a machine or store a claim.
+func TestAClaimOfOneClusterAllowsOnlyItsDeletion(t *testing.T) {
+	playHome(t, func(t *testing.T, w *homeWorld) {
+		store := new(fakebackend.Store)
+		m, _, stop := w.manage(context.Background(), store, true)
+		w.reach(m, "kept", clusters.Groups{"app": serving(1, members.Group{})})
+		kept := w.cloud.Machines()
+		w.reach(m, "gone", clusters.Groups{"app": serving(2, members.Group{})})
+		stop()
+		w.Connect(nil)
+
+		backend, err := phonehome.New(w.Provider, home)
+		require.NoError(t, err)
+		m, err = clusters.Open(t.Context(), clusters.Config{Backend: backend, Store: store.CopyTo("moved"),
+			Secrets: func(context.Context, string, provisioning.NodeGroupID) (map[string]string, error) {
+				return nil, os.ErrPermission
+			}})
+		require.NoError(t, err)
+		go m.Run(t.Context())
+		time.Sleep(5 * time.Minute)
+
+		require.ErrorIs(t, m.Delete(t.Context(), "gone"), provisioning.ErrUnclaimed)
+		require.ErrorIs(t, m.ClaimCluster(t.Context(), "unknown"), clusters.ErrNotFound)
+		require.NoError(t, m.ClaimCluster(t.Context(), "gone"))
+		require.NoError(t, m.Delete(t.Context(), "gone"))
+		time.Sleep(3 * time.Hour)
+		require.Equal(t, kept, w.cloud.Machines())
+		require.ErrorIs(t, m.Delete(t.Context(), "kept"), provisioning.ErrUnclaimed)
+	})
+}
