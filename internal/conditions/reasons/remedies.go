@@ -6,54 +6,80 @@ import (
 	"slices"
 
 	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/conditions/action"
 	"github.com/swactor/provisioning/internal/conditions/wording"
 )
 
 type remedy = condition.Remedy
 
+var byAction = make(map[action.Action]remedy)
+
+// define completes the remedy of an action.
+func define(a action.Action, r remedy) remedy {
+	r.Action = string(a)
+	byAction[a] = r
+	return r
+}
+
+// For returns the remedies of some actions.
+func For(actions ...action.Action) (all []condition.Remedy) {
+	for _, a := range actions {
+		all = append(all, byAction[a])
+	}
+	return all
+}
+
 // The remedies that lose nothing.
 var (
-	Resume          = remedy{Action: "EndPause", Text: "resume the paused cluster", Func: "Controller.Resume"}
-	Correct         = remedy{Action: "Correct", Text: "correct the settings or the program", Func: "Manager.Apply"}
-	Undo            = remedy{Action: "Undo", Text: "take the change back", Func: "Manager.Apply"}
-	RaiseCount      = remedy{Action: "RaiseCount", Text: "give the group a count above 0", Func: "Manager.Apply"}
-	RaiseCap        = remedy{Action: "RaiseCap", Text: "raise the spending cap", Func: "Manager.Apply"}
-	RaiseLimit      = raiseLimit(wording.Operator)
-	RaiseTimeout    = remedy{Action: "RaiseTimeout", Text: "give a boot more time", Func: "Manager.Apply"}
-	AddCapacity     = remedy{Action: "AddCapacity", Text: "raise the quota, or allow other types or zones", Func: "Manager.Apply"}
-	SetProgram      = remedy{Action: "SetProgram", Text: "give the group a program again", Func: "Manager.Apply"}
-	UseSwitchover   = useSwitchover(wording.Operator)
-	UsePhonehome    = remedy{Action: "UsePhonehome", Text: "use a backend of package phonehome, and serve its machines", Func: "Manager.Handler"}
-	Retry           = remedy{Action: "Retry", Text: "retry the group", Func: "members.Retry"}
-	Restart         = remedy{Action: "Restart", Text: "correct any wrong secret, and restart the commands", Func: "members.Restart"}
-	RestartTogether = remedy{Action: "RestartTogether", Text: "restart all members at once, if the database is down", Func: "members.RestartTogether"}
-	Confirm         = remedy{Action: "Confirm", Text: "apply your latest program, and then confirm it", Func: "members.ConfirmProgram"}
-	Drain           = remedy{Action: "Drain", Text: "drain the machine, if it is at fault", Func: "Controller.Retire"}
-	DrainPresumed   = remedy{Action: "DrainPresumed", Text: "drain the member, unless you know that it has the latest image and type", Func: "Controller.Retire"}
-	RenewGang       = remedy{Action: "RenewGang", Text: "drain all machines of the gang", Func: "Controller.Retire"}
-	ReadLogs        = remedy{Action: "ReadLogs", Text: "look for the cause in the logs of the machines", Func: "Logs.Read"}
-	CheckAccount    = remedy{Action: "CheckAccount", Text: "check the credentials and the account at the provider"}
-	CheckNetwork    = remedy{Action: "CheckNetwork", Text: "check the network, address and certificate of this service, and whether the zone of the machines is down"}
-	SwitchOn        = remedy{Action: "SwitchOn", Text: "switch on or reboot the silent machines"}
-	Reboot          = remedy{Action: "Reboot", Text: "reboot the machine, which keeps its disk"}
-	Repair          = remedy{Action: "Repair", Text: "repair what fails on the machines"}
-	AskProvider     = remedy{Action: "AskProvider", Text: "ask the provider for the missing machines"}
-	RepairStore     = remedy{Action: "RepairStore", Text: "repair the store"}
-	RestoreStore    = remedy{Action: "RestoreStore", Text: "put the latest store back"}
-	AdoptRun        = remedy{Action: "AdoptRun", Text: "delete the new cluster unless you need its data, and adopt the forgotten run", Func: "Manager.Adopt"}
-	RestoreHome     = remedy{Action: "RestoreHome", Text: "if this service is no copy, let the machines reach it at their address and with their secret"}
-	Claim           = remedy{Action: "Claim", Text: "claim the machines, if you are sure that no other service has them", Func: "Manager.Claim"}
-	RestoreIdentity = remedy{Action: "RestoreIdentity", Text: "put back the identity.pem with which the machines were rented"}
+	Resume          = define(action.Resume, remedy{Text: "resume the paused cluster", Func: "Controller.Resume"})
+	Correct         = define(action.Correct, remedy{Text: "correct the settings or the program", Func: "Manager.Apply"})
+	Undo            = define(action.Undo, remedy{Text: "take the change back", Func: "Manager.Apply"})
+	RaiseCount      = define(action.RaiseCount, remedy{Text: "give the group a count above 0", Func: "Manager.Apply"})
+	RaiseCap        = define(action.RaiseCap, remedy{Text: "raise the spending cap", Func: "Manager.Apply"})
+	RaiseLimit      = define(action.RaiseLimit, raiseLimit(wording.Operator))
+	RaiseTimeout    = define(action.RaiseTimeout, remedy{Text: "give a boot more time", Func: "Manager.Apply"})
+	AddCapacity     = define(action.AddCapacity, remedy{Text: "raise the quota, or allow other types or zones", Func: "Manager.Apply"})
+	SetProgram      = define(action.SetProgram, remedy{Text: "give the group a program again", Func: "Manager.Apply"})
+	UseSwitchover   = define(action.UseSwitchover, useSwitchover(wording.Operator))
+	UsePhonehome    = define(action.UsePhonehome, remedy{Text: "use a backend of package phonehome, and serve its machines", Func: "Manager.Handler"})
+	Retry           = define(action.Retry, remedy{Text: "retry the group", Func: "members.Retry"})
+	Restart         = define(action.Restart, remedy{Text: "correct any wrong secret, and restart the commands", Func: "members.Restart"})
+	RestartTogether = define(action.RestartTogether, remedy{Text: "restart all members at once, if the database is down", Func: "members.RestartTogether"})
+	Confirm         = define(action.Confirm, remedy{Text: "apply your latest program, and then confirm it", Func: "members.ConfirmProgram"})
+	Drain           = define(action.Drain, remedy{Text: "drain the machine, if it is at fault", Func: "Controller.Retire"})
+	DrainPresumed   = define(action.DrainPresumed, remedy{Text: "drain the member, unless you know that it has the latest image and type", Func: "Controller.Retire"})
+	RenewGang       = define(action.RenewGang, remedy{Text: "drain all machines of the gang", Func: "Controller.Retire"})
+	ReadLogs        = define(action.ReadLogs, remedy{Text: "look for the cause in the logs of the machines", Func: "Logs.Read"})
+	CheckAccount    = define(action.CheckAccount, remedy{Text: "check the credentials and the account at the provider"})
+	CheckNetwork    = define(action.CheckNetwork, remedy{Text: "check the network, address and certificate of this service, and whether the zone of the machines is down"})
+	SwitchOn        = define(action.SwitchOn, remedy{Text: "switch on or reboot the silent machines"})
+	Reboot          = define(action.Reboot, remedy{Text: "reboot the machine, which keeps its disk"})
+	Repair          = define(action.Repair, remedy{Text: "repair what fails on the machines"})
+	AskProvider     = define(action.AskProvider, remedy{Text: "ask the provider for the missing machines"})
+	RepairStore     = define(action.RepairStore, remedy{Text: "repair the store"})
+	RestoreStore    = define(action.RestoreStore, remedy{Text: "put the latest store back"})
+	AdoptRun        = define(action.AdoptRun, remedy{Text: "delete the new cluster unless you need its data, and adopt the forgotten run", Func: "Manager.Adopt"})
+	RestoreHome     = define(action.RestoreHome, remedy{Text: "if this service is no copy, let the machines reach it at their address and with their secret"})
+	Claim           = define(action.Claim, remedy{Text: "claim the machines, if you are sure that no other service has them", Func: "Manager.Claim"})
+	RestoreIdentity = define(action.RestoreIdentity, remedy{Text: "put back the identity.pem with which the machines were rented"})
+	RaiseRate       = define(action.RaiseRate, remedy{Text: "let the service make more calls, in its rate limiter or its limit of operations in flight"})
+	RaiseMax        = define(action.RaiseMax, remedy{Text: "raise the maximum of the group"})
+	EndInspection   = define(action.EndInspection, remedy{Text: "drain the kept machine once you have looked at it", Func: "Controller.Retire"})
+	CheckProvider   = define(action.CheckProvider, remedy{Text: "check whether the provider is down, and whether this service can reach it"})
+	CheckJobSystem  = define(action.CheckJobSystem, remedy{Text: "check whether the job system is down, and the credentials for it"})
+	CallLess        = define(action.CallLess, remedy{Text: "ask the provider for a higher rate limit, or stop other programs that use up the calls of the account"})
+	ClearHold       = define(action.ClearHold, remedy{Text: "remove what holds the drain, which the message names"})
+	RepairService   = define(action.RepairService, remedy{Text: "look for the cause in the log of this service, and restart it"})
 )
 
 func raiseLimit(reader wording.Reader) remedy {
 	text := "raise " + reader.Name(wording.MaxUnreplaced) + ", if the machines are really at fault"
-	return remedy{Action: "RaiseLimit", Text: text, Func: "Manager.Apply"}
+	return remedy{Action: string(action.RaiseLimit), Text: text, Func: "Manager.Apply"}
 }
 
 func useSwitchover(reader wording.Reader) remedy {
 	text := "turn " + reader.Name(wording.Switchover) + " on, with a leave command that hands the data over to a successor"
-	return remedy{Action: "UseSwitchover", Text: text, Func: "Manager.Apply"}
+	return remedy{Action: string(action.UseSwitchover), Text: text, Func: "Manager.Apply"}
 }
 
 // WrittenFor returns a copy of some remedies, in which those that name a setting use the reader's name for it.
@@ -72,9 +98,9 @@ func WrittenFor(reader wording.Reader, all []condition.Remedy) []condition.Remed
 
 // The last resorts.
 var (
-	Reclaim = remedy{Action: "Reclaim", Text: "reclaim the forgotten run, which erases its disks", Func: "provisioning.Reclaim", Erases: true}
-	GiveUp  = remedy{Action: "GiveUp", Text: "give the machine up, which erases its disk", Func: "Controller.Lost", Erases: true}
-	Erase   = remedy{Action: "Erase", Text: "set the count to 0 and erase the group, with its data", Func: "members.Erase", Erases: true}
+	Reclaim = define(action.Reclaim, remedy{Text: "reclaim the forgotten run, which erases its disks", Func: "provisioning.Reclaim", Erases: true})
+	GiveUp  = define(action.GiveUp, remedy{Text: "give the machine up, which erases its disk", Func: "Controller.Lost", Erases: true})
+	Erase   = define(action.Erase, remedy{Text: "set the count to 0 and erase the group, with its data", Func: "members.Erase", Erases: true})
 )
 
 // remedies has a last resort only where a disk is itself in the way, and the other remedies may be impossible.
