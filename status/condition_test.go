@@ -15,7 +15,7 @@ func TestEachCauseOfAStuckGroupHasOneLine(t *testing.T) {
 	call := concern{Urgency: 2, Group: "head", Text: "The program of head does not work"}
 	all := conditions{
 		"head":   {State: condition.Blocked, Reason: condition.ProgramFails, Group: "head"},
-		"gpu":    {State: condition.Stalled, Reason: condition.NoCapacity, Group: "gpu", Message: "gpu is stalled"},
+		"gpu":    {State: condition.Stalled, Reason: condition.NoCapacity, Group: "gpu", Message: "gpu is stalled", Remedies: reasons.Remedies(condition.NoCapacity)},
 		"client": {State: condition.Stalled, Reason: condition.NoCapacity, Group: "gpu"},
 		"x":      {State: condition.Stalled, Reason: condition.StoreFails, Message: "x is stalled: the disk is full"},
 		"y":      {State: condition.Stalled, Reason: condition.StoreFails, Message: "y is stalled: the disk is full"},
@@ -26,9 +26,9 @@ func TestEachCauseOfAStuckGroupHasOneLine(t *testing.T) {
 	}
 	require.Equal(t, []concern{
 		call,
-		{Urgency: 1, Text: "gpu is stalled. To do: " + reasons.AddCapacity.Text},
-		{Urgency: 1, Text: "web waits for off. To do: " + reasons.RaiseCount.Text},
-		{Urgency: 1, Text: "The cluster is stalled: the disk is full" + adviceFor(condition.StoreFails)},
+		{Urgency: 1, Group: "gpu", Text: "gpu is stalled", Remedies: []condition.Remedy{reasons.AddCapacity}},
+		{Urgency: 1, Group: "off", Text: "web waits for off"},
+		{Urgency: 1, Text: "The cluster is stalled: the disk is full"},
 	}, withStuckGroups([]concern{call}, all))
 }
 

@@ -96,9 +96,11 @@ function show() {
     li.dataset.bad = c.urgency;
     if (c.since && !c.sinceMoved) make("b", li, `${ago(c.since)} in the queue `);
     if (c.since && c.sinceMoved && hasStood(c.since)) make("b", li, `The queue has not got shorter for ${ago(c.since)}. `);
-    if (!c.state) return li.append(c.brief || c.text); // a click on the line shows the whole text
-    make("b", li, `${count(c.slots)} ${c.state} `);
-    li.append((c.slots > 1 ? "such as " : "") + c.node + (c.summary ? ": " + c.summary : ""));
+    if (c.state) {
+      make("b", li, `${count(c.slots)} ${c.state} `);
+      li.append((c.slots > 1 ? "such as " : "") + c.node + (c.summary ? ": " + c.summary : ""));
+    } else li.append(c.brief || c.text); // a click on the line shows the whole text
+    if (c.urgency && c.remedies) li.append(". To do: " + c.remedies[0].text);
   }, !concerns.length && "Nothing");
   byId("forgotten").parentNode.hidden = !data.forgotten.length;
   showEntries(byId("forgotten"), data.forgotten, (s.strangers || 0) + (s.orphans || 0));
