@@ -27,7 +27,7 @@ import (
 //   - the refusal of a Config: what a constructor or a validate method says, and what is wrapped together with
 //     ErrInvalidConfig or ErrConfig. A SettingError is for operators wherever it stands.
 //   - what the packages for tests say, and the declarations in notForOperators
-//   - the stable words of conditions, which programs match: the reasons, and the actions of their remedies
+//   - the stable words of conditions, which programs match: the reasons, those of waits, and the actions of their remedies
 //
 // The name of an operation, such as CreateLease, is that of a method too, but it gets into a message at run time.
 // So the test also finds each place that prints an OperationKind. A sentence has to use OperationKind.Words.
@@ -82,7 +82,7 @@ var notForOperators = []string{
 }
 
 var (
-	notProduct  = regexp.MustCompile(`^(\..+|examples|testdata|tools|reasons|fakebackend|\w*test)$`) // a directory
+	notProduct  = regexp.MustCompile(`^(\..+|examples|testdata|tools|reasons|action|wait|fakebackend|\w*test)$`) // a directory
 	refuser     = regexp.MustCompile(`^(New\w*|[vV]alidated?)$`)
 	configError = regexp.MustCompile(`^Err(Invalid)?Config$`)
 	// writesSentences has the packages whose texts may begin with a capital letter. Elsewhere, "Resume destroys them" names a method.
