@@ -85,7 +85,7 @@ func (co *complaints) timeWaits(waits []group.Concern, now clock.Instant) (lasti
 		watch.Set(true, now)
 		co.waiting[c.Node] = watch
 		if lasting == "" && watch.HasRun(group.Patience, now) {
-			lasting = c.Wait
+			lasting = c.Complaint
 		}
 	}
 	return lasting

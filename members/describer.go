@@ -38,6 +38,7 @@ func Concerns(c *provisioning.Controller, group provisioning.NodeGroupID) []Conc
 // describer says how a group is doing: to a program, to package assess and to the status page.
 type describer struct {
 	*base
+	drains    *drains
 	roster    *roster
 	relations *relations
 	deploys   *deploys

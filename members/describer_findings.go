@@ -54,9 +54,7 @@ func (ds *describer) Findings(c *provisioning.Controller) (f assess.Findings) {
 	if !ds.serves(c) {
 		return f
 	}
-	for _, found := range ds.findConcerns() {
-		f.Concerns = append(f.Concerns, assess.Concern{Node: found.Node, Text: found.Text, NeedsPerson: found.NeedsPerson, Reason: found.Reason})
-	}
+	ds.addConcernsAndWaits(&f)
 	f.HasWorkingMember = ds.Kind.HasWorkingMember()
 	f.SwitchesOver = ds.Switchover
 	f.Warning = ds.DescribeFailingChange()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/conditions/assess"
+	"github.com/swactor/provisioning/internal/core/wait"
 	programs "github.com/swactor/provisioning/internal/supervise/program"
 )
 
@@ -68,5 +69,6 @@ func (ds *describer) addAwaitedReports(f *assess.Findings) {
 	}
 	if ds.StartsTogether && slices.ContainsFunc(ds.Machines, ds.MayYetReport) { // which makes a gang seem incomplete
 		f.Concerns = slices.DeleteFunc(slices.Clone(f.Concerns), func(c assess.Concern) bool { return c.Node == "" && !c.NeedsPerson })
+		f.Waits = slices.DeleteFunc(slices.Clone(f.Waits), func(c wait.Cause) bool { return c.Node == "" })
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/core/lifecycle"
 	"github.com/swactor/provisioning/internal/core/seam"
+	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -39,44 +40,54 @@ func (dr *drains) DrainNode(ctx context.Context, req provisioning.DrainNodeReque
 		dr.checkHeld(ctx, req)
 	}
 	forUsers := dr.relations.whyAwaitUsers(req.Key)
-	forProgram := dr.whyKeepProgram(req.Key)
-	forOutputs := dr.whyAwaitOutputs(req.Key)
-	why := cmp.Or(forUsers, forProgram, forOutputs)
+	forProgram := group.Because(wait.OtherMembers, dr.whyKeepProgram(req.Key))
+	forOutputs := group.Because(wait.Outputs, dr.whyAwaitOutputs(req.Key))
+	hold := cmp.Or(forUsers, forProgram, forOutputs)
 	switch {
-	case why != "":
+	case hold.Reason != nil:
 		dr.checkHeld(ctx, req) // so that the lists show whether it is up
 	case dr.Kind.Turns() != nil:
-		why = dr.advanceMember(req.Key)
+		hold = dr.advanceMember(req.Key)
 	default:
-		why = dr.whyAwaitSuccessor(req.Key)
-		if why == "" {
-			why = dr.letGo(req.Key)
-		}
+		hold = dr.letGo(req.Key)
 	}
-	if why != "" {
-		return fmt.Errorf("%w: %s", provisioning.ErrDrainHeld, why)
+	dr.keeper.mu.Lock()
+	defer dr.keeper.mu.Unlock()
+	return dr.answer(req.Key, hold)
+}
+
+// answer returns the error of a hold, or nil for the zero Cause. It notes the cause for the condition of the group.
+func (dr *drains) answer(key provisioning.ExternalKey, hold wait.Cause) error {
+	if m := dr.ByKey[key]; m != nil {
+		m.Departure.HeldFor = hold
 	}
-	return nil
+	if hold.Reason == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: %s", provisioning.ErrDrainHeld, hold.Detail)
 }
 
 // letGo releases a machine that is no member of a quorum, or says why it has to wait.
-func (dr *drains) letGo(key provisioning.ExternalKey) string {
+func (dr *drains) letGo(key provisioning.ExternalKey) wait.Cause {
 	dr.keeper.mu.Lock()
 	defer dr.keeper.mu.Unlock()
+	if hold := dr.whyAwaitSuccessor(key); hold.Reason != nil {
+		return hold
+	}
 	m := dr.roster.refresh(key)
 	if m == nil {
-		return ""
+		return wait.Cause{}
 	}
 	if dr.relations.scaler == nil && dr.IsDrainedAtWork(m) {
 		if why := dr.WhyNotSpared(m, dr.readSuccessors()); why != "" {
-			return why
+			return group.Because(wait.OtherMembers, why)
 		}
 	}
 	if dr.awaitProxies(m) {
-		return seam.AwaitsProxies
+		return dr.ProxyWait(m, seam.AwaitsProxies)
 	}
 	dr.Release(m, dr.Needed || dr.HasRounds)
-	return ""
+	return wait.Cause{}
 }
 
 func (dr *drains) readSuccessors() group.Successors {
@@ -155,12 +166,10 @@ func awaitReturns(ctx context.Context, c *provisioning.Controller, keys []provis
 
 // whyAwaitSuccessor holds an orphan whose successor has to wait for a needed group, or has had no time to start since. The
 // controller would give it an hour. But after a restore, the orphans may be the only clients that know their database (M16).
-func (dr *drains) whyAwaitSuccessor(key provisioning.ExternalKey) string {
-	dr.keeper.mu.Lock()
-	defer dr.keeper.mu.Unlock()
+func (dr *drains) whyAwaitSuccessor(key provisioning.ExternalKey) wait.Cause {
 	needWasMissing := dr.Supplied.Runs && !dr.Supplied.HasRun(max(dr.BootTimeout, group.LeastCatchUpTime), dr.Now)
 	if !needWasMissing || !slices.Contains(dr.Orphans, key) {
-		return ""
+		return wait.Cause{}
 	}
 	isWaitingSuccessor := func(m *machine.Machine) bool { return m.Key.Node == key.Node && !m.Leaves() && !m.Report.Served }
 	isUntouched := func(record provisioning.ManagedNode) bool {
@@ -168,9 +177,9 @@ func (dr *drains) whyAwaitSuccessor(key provisioning.ExternalKey) string {
 		return n.Orphan != nil && *n.Orphan == key && !n.Leave.Busy && !n.Leave.Exited
 	}
 	if !slices.ContainsFunc(dr.Machines, isWaitingSuccessor) || !slices.ContainsFunc(dr.controller.Driver().NodesOf(orphanGroup), isUntouched) {
-		return ""
+		return wait.Cause{}
 	}
-	return fmt.Sprintf("it may still work, and the new machine of %s has to wait for a needed group", key.Node)
+	return group.Because(wait.NeededGroup, fmt.Sprintf("it may still work, and the new machine of %s has to wait for a needed group", key.Node))
 }
 
 // whyKeepProgram holds a planned replacement while the successor could get no program.

@@ -5,32 +5,34 @@ package members
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
-// advanceMember says why a machine of a quorum has to stay, or lets it go and returns "".
-func (dr *drains) advanceMember(key provisioning.ExternalKey) string {
+// advanceMember says why a machine of a quorum has to stay, or lets it go. The concern about the machine has the exact reason.
+func (dr *drains) advanceMember(key provisioning.ExternalKey) wait.Cause {
 	dr.keeper.mu.Lock()
 	defer dr.keeper.mu.Unlock()
 	dr.roster.look()
 	m := dr.ByKey[key]
 	if m == nil {
-		return dr.Kind.Turns().WhyKeepStranger(key)
+		return group.Because(wait.OtherMembers, dr.Kind.Turns().WhyKeepStranger(key))
 	}
 	before := dr.Memo.Turn
-	why := dr.whyMemberAwaitsProxies(m)
-	if why == "" {
-		why = dr.Kind.Turns().Advance(m)
+	var hold wait.Cause
+	if why := dr.whyMemberAwaitsProxies(m); why != "" {
+		hold = dr.ProxyWait(m, why)
+	} else {
+		hold = group.Because(wait.OtherMembers, dr.Kind.Turns().Advance(m))
 	}
 	if dr.Memo.Turn != before {
 		dr.rouse()
 	}
-	return why
+	return hold
 }
 
 // whyMemberAwaitsProxies is the last step in the turn of a member. With a leave command it does not wait, because clients could
@@ -70,9 +72,7 @@ func (dr *drains) LastWord(ctx context.Context, key provisioning.ExternalKey) er
 	dr.keeper.mu.Lock()
 	defer dr.keeper.mu.Unlock()
 	if m := dr.ByKey[key]; m != nil {
-		if why := dr.Kind.Turns().Advance(m); why != "" {
-			return fmt.Errorf("%w: %s", provisioning.ErrDrainHeld, why)
-		}
+		return dr.answer(key, group.Because(wait.OtherMembers, dr.Kind.Turns().Advance(m)))
 	}
 	return nil
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/core/lifecycle"
+	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/internal/supervise/needs"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/group"
@@ -56,11 +57,11 @@ func (rel *relations) goesAltogether(driver *provisioning.ClusterDriver) bool {
 	return isEmptied && !driver.StatusOf(rel.ID).Retained
 }
 
-// whyAwaitUsers says why a machine has to stay for the groups that need it, or returns "". Its health does not matter,
+// whyAwaitUsers says why a machine has to stay for the groups that need it, if it has to. Its health does not matter,
 // because a machine that is silent may still serve them. If it is dead, they stop waiting for it; see MayAnswerAgain.
-func (rel *relations) whyAwaitUsers(key provisioning.ExternalKey) string {
+func (rel *relations) whyAwaitUsers(key provisioning.ExternalKey) wait.Cause {
 	if !rel.Needed {
-		return ""
+		return wait.Cause{}
 	}
 	rel.keeper.mu.Lock()
 	defer rel.keeper.mu.Unlock()
@@ -69,16 +70,16 @@ func (rel *relations) whyAwaitUsers(key provisioning.ExternalKey) string {
 	record, _ := driver.Node(key.Node)
 	n, isMember := machine.NodeOf(&record)
 	if !isMember || n.Key != key || !rel.MayAwaitUsers(&n) {
-		return ""
+		return wait.Cause{}
 	}
 	if rel.Awaited.Group == "" || rel.Awaited.FoundAt != rel.Now {
 		rel.Awaited = rel.findUser(driver)
 	}
 	isRolledOut := !rel.Ends && n.Leave.Why == lifecycle.Replaced && !n.Leave.Requested
 	if rel.Awaited.Group == "" && isRolledOut && driver.Paused() {
-		return group.WhyPaused
+		return group.Because(wait.Paused, group.WhyPaused)
 	}
-	return rel.Awaited.DescribeWait()
+	return group.Because(wait.Users, rel.Awaited.DescribeWait())
 }
 
 // findUser returns the first group that needs this one, and has not finished. It also times the removals of the scalers up to that one.

@@ -10,6 +10,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/core/seam"
+	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/internal/supervise/membership"
 )
 
@@ -80,6 +81,8 @@ type Findings struct {
 	Concerns []Concern // the most urgent first
 	Up, Down int       // members that work, and members that start or are suspected
 	Steps    []Step
+	// Waits has the causes that no concern carries, such as those with a time limit.
+	Waits []wait.Cause
 	// Warning is a sentence for the message of the condition, or "". It has no effect on the state.
 	Warning string
 	// Busy says that a task runs, or that a change waits for the drains of another group. That may take any time.
@@ -113,6 +116,9 @@ type Concern struct {
 	Text        string
 	NeedsPerson bool
 	Reason      condition.Reason
+	// Wait is what the concern waits for, with the Text as its detail. It is nil if Findings.Waits has that cause. A concern that
+	// needs a person has one only if the remedies of that row take the place of those of its Reason.
+	Wait *wait.Reason
 }
 
 // Run is the present run of a task, as in members.Result.

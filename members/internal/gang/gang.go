@@ -11,6 +11,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/core"
+	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -111,10 +112,14 @@ func (g *Gang) RankConcerns() []group.Concern {
 	if why == "" || g.Count == 0 || g.HasDoneRanks() {
 		return nil
 	}
-	if rest := describeRest(g.Memo.Rent.Rest, g.Wall, g.Reader); rest != "" {
-		why += ". " + rest
+	c := group.Concern{Wait: wait.OtherMembers}
+	if rest := g.Memo.Rent.Rest; rest != (group.Rest{}) {
+		why += ". " + describeRest(rest, g.Wall, g.Reader)
+		c.Wait, c.Until = waitOfRest(rest, g.Wall)
 	}
-	return []group.Concern{{Text: fmt.Sprintf("The gang %s is not complete: %s", g.ID, why), Wait: why}}
+	c.Text = fmt.Sprintf("The gang %s is not complete: %s", g.ID, why)
+	c.Complaint = why
+	return []group.Concern{c}
 }
 
 // Errors returns an error while the rounds keep failing and no machine is to blame.
@@ -123,6 +128,10 @@ func (g *Gang) Errors() []group.Error {
 	if why == "" {
 		return nil
 	}
-	hasLasted := g.streak.lastAt.Since(g.streak.beganAt) >= group.VerdictDelay // a gang may need a few rounds to start
-	return []group.Error{group.ErrorFor(errors.New(why), condition.GangFails, hasLasted, "The gang %s does not work: %s. To try new machines, drain its slots", g.ID, why)}
+	e := group.ErrorFor(errors.New(why), condition.GangFails, "The gang %s does not work: %s. To try new machines, drain its slots", g.ID, why)
+	if g.streak.lastAt.Since(g.streak.beganAt) < group.VerdictDelay { // a gang may need a few rounds to start
+		e.NeedsPerson = false
+		e.Wait = wait.Command
+	}
+	return []group.Error{e}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning/internal/conditions/wording"
+	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/members/internal/group"
 )
 
@@ -53,6 +54,14 @@ func describeRest(r group.Rest, now time.Time, reader wording.Reader) string {
 	}
 	return fmt.Sprintf("It has given its machines back, because %s. It rests %s, or until %s; %s limits such a rest",
 		r.Why, when, reader.EndRest(), reader.Name(wording.MaxRest))
+}
+
+// waitOfRest returns what a gang that rests waits for, and until when.
+func waitOfRest(r group.Rest, now time.Time) (*wait.Reason, time.Time) {
+	if until := r.Since.Add(r.Length); now.Before(until) || !r.AwaitsNeed {
+		return wait.GangRests, until
+	}
+	return wait.NeededGroup, time.Time{}
 }
 
 // Rests reports whether the gang has given its machines back, and may not rent yet.

@@ -4,9 +4,12 @@
 package group
 
 import (
+	"errors"
 	"fmt"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/core/wait"
 )
 
 // Error pairs an error, which goes to the controller, with a concern that says the same to a person.
@@ -15,19 +18,23 @@ type Error struct {
 	Concern
 }
 
-// ErrorFor returns an Error for err. format and args make the sentence that a person reads.
-func ErrorFor(err error, reason condition.Reason, needsPerson bool, format string, args ...any) Error {
-	return Error{err, Concern{Text: fmt.Sprintf(format, args...), NeedsPerson: needsPerson, Reason: reason}}
+// ErrorFor returns an Error that needs a person. format and args make the sentence that the person reads.
+func ErrorFor(err error, reason condition.Reason, format string, args ...any) Error {
+	return Error{err, Concern{Text: fmt.Sprintf(format, args...), NeedsPerson: true, Reason: reason}}
 }
 
 // AllErrors returns the present errors of the group, including those of its kind.
 func (v *View) AllErrors() (all []Error) {
 	if v.unreachable != nil {
-		all = append(all, ErrorFor(v.unreachable, condition.NoAddress, true, "The list of %s is incomplete: %v", v.ID, v.unreachable))
+		all = append(all, ErrorFor(v.unreachable, condition.NoAddress, "The list of %s is incomplete: %v", v.ID, v.unreachable))
 	}
 	all = append(all, v.Kind.Errors()...)
 	if v.Failure != nil {
-		all = append(all, ErrorFor(v.Failure, condition.NoProgress, false, "The group %s cannot go on: %v", v.ID, v.Failure))
+		reason := wait.NotInForce // its count or its program was refused
+		if errors.Is(v.Failure, provisioning.ErrStore) {
+			reason = wait.Store
+		}
+		all = append(all, Error{v.Failure, Concern{Text: fmt.Sprintf("The group %s cannot go on: %v", v.ID, v.Failure), Wait: reason}})
 	}
 	return all
 }

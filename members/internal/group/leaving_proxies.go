@@ -10,6 +10,7 @@ package group
 import (
 	"slices"
 
+	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
@@ -29,6 +30,12 @@ func (v *View) AwaitProxies(m *machine.Machine, proxies []*View) (waits bool) {
 		}
 	}
 	return v.awaitsProxies(lagging, m.Departure.Unlisted().HasRun(unlistTime, v.Now))
+}
+
+// ProxyWait returns the cause of a hold for which AwaitProxies has asked.
+func (v *View) ProxyWait(m *machine.Machine, why string) wait.Cause {
+	left := unlistTime - v.Now.Since(m.Departure.Unlisted().StartAt)
+	return wait.Cause{Reason: wait.Proxies, Detail: why, Until: v.After(left)}
 }
 
 // canHandRequestsOver reports whether a wait would save any requests. The machine has to work, nothing may force it to go

@@ -14,6 +14,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/conditions/wording"
+	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/internal/supervise/membership"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/machine"
@@ -34,40 +35,48 @@ func (v *View) ProgramConcerns(progress string) (all []Concern) {
 		return v.deliveryConcerns()
 	}
 	if v.HasUnknownProgram() {
-		return []Concern{WaitFor(fmt.Sprintf("A machine of %s has run the program %s, which the store does not know, as after a restore. "+
+		return []Concern{CallFor(condition.UnknownProgram, fmt.Sprintf("A machine of %s has run the program %s, which the store does not know, as after a restore. "+
 			"It may have migrated the data, so no machine gets another program. Make sure that yours is the latest, and confirm it with %s",
-			v.ID, v.Program.Unknown[0], v.do(wording.ConfirmProgram)), true).Because(condition.UnknownProgram)}
+			v.ID, v.Program.Unknown[0], v.do(wording.ConfirmProgram)))}
 	}
-	var trouble setback
+	var trouble Concern
 	for _, m := range v.Machines {
 		s := v.programTroubleOf(m)
-		if s.needsPerson && !m.Leave.Requested {
+		if s.NeedsPerson && !m.Leave.Requested {
 			trouble = s
 			break
 		}
-		if trouble.why == "" || s.needsPerson && !trouble.needsPerson {
+		if trouble.Text == "" || s.NeedsPerson && !trouble.NeedsPerson {
 			trouble = s
 		}
 	}
-	if lost := v.Program.Losses; permit.HasLostTooMany(lost) && !trouble.needsPerson && !v.AwaitsProgram() {
-		trouble = setback{fmt.Sprintf("The program %s of %s may bring its machines down: %d of them were lost before any had stayed healthy with it. %s. "+
-			"If the losses had another cause, go on with %s", v.releaseOf(v.Own), v.ID, lost.All, v.wayBack(string(v.ID)), v.do(wording.Retry)), true, condition.CanariesLost}
+	if lost := v.Program.Losses; permit.HasLostTooMany(lost) && !trouble.NeedsPerson && !v.AwaitsProgram() {
+		trouble = CallFor(condition.CanariesLost, fmt.Sprintf("The program %s of %s may bring its machines down: %d of them were lost before any had stayed healthy with it. %s. "+
+			"If the losses had another cause, go on with %s", v.releaseOf(v.Own), v.ID, lost.All, v.wayBack(string(v.ID)), v.do(wording.Retry)))
 	}
-	if v.Program.Failed && !trouble.needsPerson && !v.AwaitsProgram() {
-		trouble = setback{fmt.Sprintf("The program %s of %s has failed on a machine. %s, or try again with %s",
-			v.releaseOf(v.Own), v.ID, v.wayBack(string(v.ID)), v.do(wording.Restart)), true, v.reasonOfFailure()}
+	if v.Program.Failed && !trouble.NeedsPerson && !v.AwaitsProgram() {
+		trouble = CallFor(v.reasonOfFailure(), fmt.Sprintf("The program %s of %s has failed on a machine. %s, or try again with %s",
+			v.releaseOf(v.Own), v.ID, v.wayBack(string(v.ID)), v.do(wording.Restart)))
 	}
-	if trouble.why != "" {
-		all = append(all, WaitFor(trouble.why, trouble.needsPerson).Because(trouble.reason))
+	if trouble.Text != "" {
+		all = append(all, trouble)
 	}
 	if progress != "" {
-		c := Concern{Text: progress + v.describeDeadline()}
-		if v.holdUp != "" && v.Now.Since(v.lastChangeAt()) > v.SteadyAfter()+machine.ReportLife {
-			c.Wait = progress
+		c := Concern{Text: progress + v.describeDeadline(), Detail: progress, Wait: v.reasonOfProgress()}
+		if v.holdUp.Reason != nil && v.Now.Since(v.lastChangeAt()) > v.SteadyAfter()+machine.ReportLife {
+			c.Complaint = progress
 		}
 		all = append(all, c)
 	}
 	return all
+}
+
+// reasonOfProgress returns what a change of the program waits for. A machine that has the turn has a wait of its own.
+func (v *View) reasonOfProgress() *wait.Reason {
+	if v.IsFinite && v.ChangingNeed != "" {
+		return wait.NeededGroup
+	}
+	return cmp.Or(v.holdUp.Reason, wait.OtherMembers)
 }
 
 // describeDeadline returns a further sentence about a machine that keeps failing with the wanted release, or "".
@@ -87,8 +96,8 @@ func (v *View) describeDeadline() string {
 // group that has no program or goes altogether, and may be held by those outputs.
 func (v *View) deliveryConcerns() []Concern {
 	for _, m := range v.Machines {
-		if s := v.programTroubleOf(m); m.Report.Delivers() && s.needsPerson {
-			return []Concern{WaitFor(s.why, true).Because(s.reason)}
+		if s := v.programTroubleOf(m); m.Report.Delivers() && s.NeedsPerson {
+			return []Concern{s}
 		}
 	}
 	return nil
@@ -102,42 +111,43 @@ func (v *View) lastChangeAt() (last clock.Instant) {
 	return last
 }
 
-// setback is what is wrong with the program of a machine. Its zero value is nothing.
-type setback struct {
-	why         string
-	needsPerson bool
-	reason      condition.Reason
+// setback returns a concern that waits for r at first, and calls a person once it has lasted.
+func setback(text string, r *wait.Reason, hasLasted bool, reason condition.Reason) Concern {
+	if hasLasted {
+		return CallFor(reason, text)
+	}
+	return WaitFor(r, text)
 }
 
-// programTroubleOf returns what is wrong with the program of a machine. If several things are, the first case wins.
-func (v *View) programTroubleOf(m *machine.Machine) setback {
+// programTroubleOf returns what is wrong with the program of a machine, or the zero Concern. If several things are, the first case wins.
+func (v *View) programTroubleOf(m *machine.Machine) Concern {
 	name := m.Key.Node
 	failures := max(m.Report.FailedTransfers, m.Tries.CutDeliveries())
 	switch {
 	case v.keepsRebooting(m) && !v.AwaitsProgram():
 		// This comes before the next case, because such a machine is silent for most of the time.
-		return setback{v.describeFailure(m), true, condition.ProgramFails}
+		return CallFor(condition.ProgramFails, v.describeFailure(m))
 	case !m.Reports(v.Now), v.AwaitsProgram():
 		// Its last report is out of date, or another program is about to be stored.
 	case failures > 0 && m.Report.Delivers():
-		return setback{fmt.Sprintf("%s cannot deliver its outputs (%s). The machine stays billed and keeps trying. "+
+		return setback(fmt.Sprintf("%s cannot deliver its outputs (%s). The machine stays billed and keeps trying. "+
 			"Fix the cause, or discard the outputs with a forced drain. If the task has not finished, it then repeats the work of that machine",
-			name, cmp.Or(m.Report.Transfer, "the connection breaks off")), failures >= maxFailedTransfers, condition.UploadFails}
+			name, cmp.Or(m.Report.Transfer, "the connection breaks off")), wait.Outputs, failures >= maxFailedTransfers, condition.UploadFails)
 	case failures > 0:
-		return setback{fmt.Sprintf("%s cannot fetch its program (%s), and tries again", name, m.Report.Transfer), failures >= maxFailedTransfers, condition.FetchFails}
+		return setback(fmt.Sprintf("%s cannot fetch its program (%s), and tries again", name, m.Report.Transfer), wait.Fetch, failures >= maxFailedTransfers, condition.FetchFails)
 	case v.needsReboot(m):
-		return setback{fmt.Sprintf("%s has the script of an earlier release, which cannot install a new program, so it still runs the old one. "+
-			"Reboot that machine once while the service runs, which keeps its disk", name), true, condition.NeedsReboot}
+		return CallFor(condition.NeedsReboot, fmt.Sprintf("%s has the script of an earlier release, which cannot install a new program, so it still runs the old one. "+
+			"Reboot that machine once while the service runs, which keeps its disk", name))
 	case m.Program.Track().OldCheck.HasRun(machine.ReportLife, v.Now):
-		return setback{fmt.Sprintf("The new health check of %s has not passed on %s, so the old one still counts there. Its errors are in the log of that machine",
-			v.ID, name), m.Program.Track().OldCheck.HasRun(SickTime, v.Now), condition.ProgramFails}
+		return setback(fmt.Sprintf("The new health check of %s has not passed on %s, so the old one still counts there. Its errors are in the log of that machine",
+			v.ID, name), wait.Command, m.Program.Track().OldCheck.HasRun(SickTime, v.Now), condition.ProgramFails)
 	case v.needsCorrection(m) && v.onlyLacksMajority(m):
-		return setback{fmt.Sprintf("It is unclear whether the program of %s works on %s, because no majority passes its health check. "+
-			"If the database is down, use %s. Otherwise correct the check", v.ID, name, v.do(wording.RestartTogether)), true, condition.DeployLacksMajority}
+		return CallFor(condition.DeployLacksMajority, fmt.Sprintf("It is unclear whether the program of %s works on %s, because no majority passes its health check. "+
+			"If the database is down, use %s. Otherwise correct the check", v.ID, name, v.do(wording.RestartTogether)))
 	case v.needsCorrection(m):
-		return setback{v.describeFailure(m), true, v.reasonOfFailure()}
+		return CallFor(v.reasonOfFailure(), v.describeFailure(m))
 	}
-	return setback{}
+	return Concern{}
 }
 
 // needsReboot reports whether a machine should get the wanted program, but has a script that is too old to install it.
@@ -233,8 +243,8 @@ func (v *View) DescribeRollout() string {
 	}
 	o := v.OutlineProgram()
 	text := fmt.Sprintf("The program %s of %s is on %d of %d machines", o.Wanted, v.ID, o.Have, o.Of)
-	if v.holdUp != "" {
-		return text + ": " + v.holdUp
+	if v.holdUp.Reason != nil {
+		return text + ": " + v.holdUp.Detail
 	}
 	for _, m := range v.Machines {
 		if !m.Footing.Fits {

@@ -24,6 +24,7 @@ import (
 	"strings"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
@@ -128,15 +129,15 @@ func (v *View) worksWithOldHook(m *machine.Machine) bool {
 	return works && hasOldHook && m.Attempt() != v.hookTrial.canary
 }
 
-// judgeHook advances the trial. It says what the deploy waits for, or returns "".
-func (v *View) judgeHook() (holdUp string) {
+// judgeHook advances the trial. It returns what the deploy waits for, if anything.
+func (v *View) judgeHook() (holdUp wait.Cause) {
 	// Only a passed trial keeps its stage. Any other is reset first, because triesHook goes by the stage.
 	t := &v.hookTrial
 	if t.digest != v.Own.Digest || t.stage != hookPassed {
 		*t = hookTrial{digest: v.Own.Digest, canary: t.canary}
 	}
 	if !v.triesHook() || slices.ContainsFunc(v.Machines, v.MayYetReport) {
-		return ""
+		return wait.Cause{}
 	}
 	canary := v.chooseHookCanary() // It prefers the last canary, so that is cleared only afterwards.
 	t.canary = 0
@@ -146,15 +147,15 @@ func (v *View) judgeHook() (holdUp string) {
 	switch {
 	case !slices.ContainsFunc(v.Machines, v.worksWithOldHook):
 		t.stage = hookUnneeded
-		return ""
+		return wait.Cause{}
 	case canary == nil:
-		return ""
+		return wait.Cause{}
 	}
 	t.stage = v.stageOfHook(canary)
 	if t.stage == hookPassed || !canary.Passes(v.Now) {
-		return ""
+		return wait.Cause{}
 	}
-	return fmt.Sprintf("its change command has yet to succeed on %s", canary.Key.Node)
+	return Because(wait.Command, fmt.Sprintf("its change command has yet to succeed on %s", canary.Key.Node))
 }
 
 // These rank the machines as the canary of a change command. The highest wins.

@@ -10,6 +10,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
@@ -18,14 +19,14 @@ func (v *View) restartsTogether() bool { return v.StartsTogether || v.StoredProg
 
 // chooseAll returns the positions of all machines that await their restart. If they have to wait, it says why, and returns
 // only those whose restart is under way already.
-func (v *View) chooseAll() (batch []int, whyNone string) {
-	var whyNotFetched string
+func (v *View) chooseAll() (batch []int, whyNone wait.Cause) {
+	var whyNotFetched wait.Cause
 	for i, m := range v.Machines {
 		if !v.awaitsRestart(m) {
 			continue
 		}
 		batch = append(batch, i)
-		if whyNotFetched == "" && v.lacksProgram(m) {
+		if whyNotFetched.Reason == nil && v.lacksProgram(m) {
 			whyNotFetched = notFetched(m)
 		}
 	}
@@ -35,9 +36,9 @@ func (v *View) chooseAll() (batch []int, whyNone string) {
 	case v.StoredProgram.Together:
 		whyNone = whyNotFetched
 	default:
-		whyNone = cmp.Or(v.whySuspended(), v.ChangingNeed, whyNotFetched)
+		whyNone = cmp.Or(v.suspension(), Because(wait.NeededGroup, v.ChangingNeed), whyNotFetched)
 	}
-	if whyNone != "" {
+	if whyNone.Reason != nil {
 		batch = slices.DeleteFunc(batch, func(i int) bool { return !v.Machines[i].IsUnderWay() })
 	}
 	return batch, whyNone

@@ -5,6 +5,7 @@ package machine
 import (
 	"time"
 
+	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/members/internal/clock"
 )
 
@@ -22,6 +23,9 @@ const (
 
 // Departure is the state of a machine's way out.
 type Departure struct {
+	// HeldFor is the last answer to its drain. It is zero unless that was a hold.
+	HeldFor wait.Cause
+
 	state    departureState
 	leftFrom int
 	stopping clock.Stopwatch // since its StopTime began

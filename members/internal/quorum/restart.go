@@ -84,7 +84,7 @@ func (q *Quorum) whyNotRestart(m *machine.Machine) string {
 		g.Slots = append(g.Slots, s)
 	}
 	g.Slots = append(g.Slots, make([]permit.Slot, q.Vacant)...)
-	return q.DescribeWait(g.Ask(slices.Index(q.Machines, m)))
+	return q.CauseOf(g.Ask(slices.Index(q.Machines, m))).Detail
 }
 
 // isRestarting reports whether a member is down for new addresses or for a deploy, and has yet to use its time to start.

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -52,5 +53,10 @@ func (q *Quorum) uncheckedConcerns() []group.Concern {
 		return nil
 	}
 	text := fmt.Sprintf("The quorum %s keeps its old machines: %s", q.ID, whyKeepUnchecked)
-	return []group.Concern{group.WaitFor(text, true).Because(condition.DataRetained)}
+	c := group.CallFor(condition.DataRetained, text)
+	isKeptForChange := func(m *machine.Machine) bool { return q.isKeptUnchecked(m) && !leavesUnchanged(m) }
+	if !slices.ContainsFunc(q.Machines, isKeptForChange) {
+		c.Wait = wait.OnlyCopy
+	}
+	return []group.Concern{c}
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
@@ -46,21 +47,22 @@ func (t *Task) taskConcerns() (all []group.Concern) {
 	switch run := &t.Run; {
 	case run.Failure != "" && run.Over:
 	case run.Failure != "":
-		all = append(all, group.Concern{Text: fmt.Sprintf("The task %s will fail, but its other commands keep running until they end: %s", t.ID, run.Failure)})
+		all = append(all, group.Concern{Text: fmt.Sprintf("The task %s will fail, but its other commands keep running until they end: %s", t.ID, run.Failure),
+			Wait: wait.OtherMembers})
 	case run.Clearing:
-		all = append(all, group.WaitFor(fmt.Sprintf("The task %s runs again once the machines of its last run are gone", t.ID), false))
+		all = append(all, group.WaitFor(wait.OtherMembers, fmt.Sprintf("The task %s runs again once the machines of its last run are gone", t.ID)))
 	}
 	if i := slices.IndexFunc(t.Machines, t.hasRecentFault); i >= 0 && t.Runs() {
 		text := fmt.Sprintf("%s. That counts against the task %s after %v, unless a needed group turns out to be the cause",
 			t.Machines[i].DescribeFault(), t.ID, t.blame.ExcuseDelay())
-		all = append(all, group.Concern{Text: text})
+		all = append(all, group.Concern{Text: text, Wait: t.ReasonOfTrouble(t.Machines[i])})
 	}
 	if i := slices.IndexFunc(t.Machines, t.pausesAfterFault); i >= 0 {
 		text := fmt.Sprintf("%s. It starts again after a pause of at most %v, in case an outage is the cause", t.Machines[i].DescribeFault(), maxPause)
-		all = append(all, group.Concern{Text: text})
+		all = append(all, group.Concern{Text: text, Wait: wait.TaskPause, Until: t.After(t.pauseLeft(t.Machines[i]))})
 	}
 	if t.Run.Over && len(t.Orphans) > 0 {
-		all = append(all, group.WaitFor(fmt.Sprintf("The task %s is over, but a forgotten machine of %s is still billed", t.ID, t.Orphans[0].Node), false))
+		all = append(all, group.WaitFor(wait.OtherMembers, fmt.Sprintf("The task %s is over, but a forgotten machine of %s is still billed", t.ID, t.Orphans[0].Node)))
 	}
 	return all
 }
@@ -78,5 +80,5 @@ func (t *Task) Errors() []group.Error {
 		return nil
 	}
 	why := t.Run.Failure
-	return []group.Error{group.ErrorFor(errors.New("its task has failed: "+why), condition.TaskFailed, true, "The task %s has failed: %s. Correct it, or retry it", t.ID, why)}
+	return []group.Error{group.ErrorFor(errors.New("its task has failed: "+why), condition.TaskFailed, "The task %s has failed: %s. Correct it, or retry it", t.ID, why)}
 }
