@@ -190,6 +190,9 @@ func (e *Explanation) addFailure(l *waitList) {
 		return
 	}
 	reason, detail := wait.MachineFails, e.LastFailure()
+	if e.isPastRefusal {
+		detail = ""
+	}
 	failedCall := wait.CallFails
 	if strings.Contains(e.LastError, seam.NoTurn) {
 		failedCall = wait.RateLimited
@@ -206,8 +209,6 @@ func (e *Explanation) addFailure(l *waitList) {
 	case nil:
 	case wait.CallFails:
 		reason = failedCall
-	case wait.Call: // The failure is that of an earlier attempt, and may have had any cause.
-		reason = cmp.Or(refusals[e.Cause], reason)
 	default:
 		reason = e.refusal
 	}
@@ -218,8 +219,8 @@ func (e *Explanation) addFailure(l *waitList) {
 
 var refusals = map[FailureCause]*wait.Reason{OutOfCapacity: wait.SoldOut, QuotaReached: wait.Quota, InvalidSpec: wait.InvalidSpec}
 
-// refusal returns why the attempt has got no machine, or wait.Call if it has had no answer yet. It
-// returns nil if the attempt has or had a machine.
+// refusal returns why the slot of n has no machine, or nil if it has not been refused one. An attempt
+// that has had no answer yet has the refusal of the one before it.
 func (n *node) refusal() *wait.Reason {
 	switch reason := cmp.Or(refusals[n.failedCause], refusals[n.setback]); {
 	case n.lease != "":
@@ -228,10 +229,19 @@ func (n *node) refusal() *wait.Reason {
 		return reason
 	case n.setback != NoCause:
 		return wait.CallFails
-	case n.isLive():
-		return wait.Call
 	}
-	return nil
+	return n.earlierRefusal()
+}
+
+// earlierRefusal returns why the attempt before a live one got no machine, or nil if it got one.
+func (n *node) earlierRefusal() *wait.Reason {
+	switch {
+	case !n.isLive():
+		return nil
+	case n.lastFailure == OtherCause && n.failedMachines == 0:
+		return wait.CallFails
+	}
+	return refusals[n.lastFailure]
 }
 
 // addRuleWait adds the wait of the ladder itself. A look-up and the delay before the next are one wait.

@@ -4,13 +4,16 @@ package assess
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/conditions/reasons"
 	"github.com/swactor/provisioning/internal/conditions/wording"
+	"github.com/swactor/provisioning/internal/core/wait"
 )
 
 // Report has the conditions at one moment. It never changes.
@@ -31,12 +34,18 @@ type Verdict struct {
 	// RunBegan tells the results of two runs of a task apart.
 	RunBegan time.Time
 
+	cause     *wait.Reason // its remedies take the place of those of the Reason; it may be nil
+	onlyWaits bool         // the cause is in another group, whose own verdict has the remedies
+
 	hasWorkingMember bool // in the group that is the cause
 	mayNamePrimary   bool // its Node may have the only complete copy of a database
 }
 
 // CallsPerson reports whether there is an Obstacle.
 func (v Verdict) CallsPerson() bool { return v.Obstacle != "" }
+
+// Cause returns the wait whose remedies a verdict has, or nil if it has those of its Reason.
+func (v Verdict) Cause() *wait.Reason { return v.cause }
 
 // Conditions returns those of the groups.
 func (r Report) Conditions() map[groupID]condition.Condition {
@@ -65,7 +74,7 @@ func Derive(f *Facts, last Memory) (Report, Memory) {
 	whole := d.cluster
 	for i := range f.Groups {
 		v := d.ofGroup(&f.Groups[i])
-		isCause := v.Group == f.Groups[i].ID && v.Group == whole.Group // it speaks for the groups that wait for it
+		isCause := (v.Group == f.Groups[i].ID || whole.onlyWaits && !v.onlyWaits) && v.Group == whole.Group // it speaks for the groups that wait for it
 		if v.Severity() > whole.Severity() || isCause && v.State == whole.State {
 			whole = v
 		}
@@ -97,7 +106,13 @@ func verdictOf(state condition.State, reason condition.Reason, format string, ar
 
 // about completes a verdict.
 func (v Verdict) about(subject string) Verdict {
-	if v.Message = subject + " " + v.Phrase; v.State != condition.Progressing {
+	v.Message = subject + " " + v.Phrase
+	switch {
+	case v.State == condition.Progressing, v.onlyWaits:
+		v.Remedies = nil
+	case v.cause != nil:
+		v.Remedies = reasons.For(v.cause.Remedies...)
+	default:
 		v.Remedies = reasons.Remedies(v.Reason)
 	}
 	v.Remedies = slices.DeleteFunc(v.Remedies, func(r condition.Remedy) bool {
@@ -114,15 +129,16 @@ func (d *derivation) ofCluster() Verdict {
 	if !isBlocked {
 		v = d.goalOfCluster()
 	}
-	e := effort{aim: aim{deletes: d.Deleting}, trouble: d.troubleOf(d.Activity)}
+	e := effort{aim: aim{deletes: d.Deleting}, trouble: d.troubleOf(d.Activity), wait: worst(d.waitOfCluster(), d.Activity.Wait)}
 	if d.Deleting {
 		e.marks, e.steps = marks{-d.Status.Billed}, slices.Clone(d.Activity.Steps)
 		for i := range d.Groups {
 			e.steps, e.isBusy = append(e.steps, d.Groups[i].Steps...), e.isBusy || d.Groups[i].Busy
+			e.wait = worst(e.wait, d.waitOf(&d.Groups[i]))
 		}
 	}
 	v, d.next.cluster = d.last.cluster.follow(v, e, d.Now)
-	return d.withRemediesOfHold(v.about("the cluster"))
+	return v.about("the cluster")
 }
 
 // ofGroup may be called repeatedly. It calls itself for the groups that g waits for, which form no cycle; see awaitedTask.
@@ -142,7 +158,7 @@ func (d *derivation) ofGroup(g *Group) Verdict {
 	}
 	t.spell = t.enter(v.State, d.Now)
 	v.Since, v.RunBegan = t.since, g.Run.Began
-	d.verdicts[g.ID], d.next.groups[g.ID] = d.withRemediesOfHold(v.about(string(g.ID))), t
+	d.verdicts[g.ID], d.next.groups[g.ID] = v.about(string(g.ID)), t
 	return d.verdicts[g.ID]
 }
 
@@ -157,7 +173,7 @@ func (d *derivation) judge(g *Group) (v Verdict, isOwn bool) {
 	}
 	goal := d.goalOf(g)
 	if goal.State == condition.Ready {
-		return goal, true
+		return g.withMention(goal), true
 	}
 	need, waits := d.awaitedBy(g)
 	if obstacle, has := d.obstacleOf(g, need.CallsPerson()); has {
@@ -189,6 +205,7 @@ func (d *derivation) awaitedBy(g *Group) (worst Verdict, waits bool) {
 		}
 		if v.State != condition.Ready && (!waits || v.Severity() > worst.Severity()) {
 			worst = v.awaitedIn(needed.ID)
+			worst.onlyWaits = !needed.isOff() // a group that is off is ready, so it has no remedies
 			waits = true
 		}
 	}
@@ -198,6 +215,7 @@ func (d *derivation) awaitedBy(g *Group) (worst Verdict, waits bool) {
 // awaitedIn turns the verdict on a group into that on another group, which waits for it.
 func (v Verdict) awaitedIn(id groupID) Verdict {
 	v.Phrase = fmt.Sprintf("waits for %s, which %s", id, v.Phrase)
+	v.onlyWaits = true
 	return v
 }
 
@@ -247,21 +265,21 @@ func (f *Facts) waitsFor(g, target *Group, visited map[groupID]bool) bool {
 
 func (f *Facts) effortOf(g *Group) effort {
 	trouble := f.troubleOf(g.Activity)
-	if trouble.Text == "" && len(g.Concerns) > 0 {
-		trouble = Trouble{condition.NoProgress, g.Concerns[0].Node, g.Concerns[0].Text}
-	}
 	steps, isBusy := g.stepsUnderWay(), g.Busy
-	if i := slices.IndexFunc(g.Concerns, func(c Concern) bool { return c.Reason == condition.CommandExits }); i >= 0 {
-		// The boot of a test is no progress, and machines that fail only follow from the exits.
-		steps = nil
-		isBusy = false
-		if trouble.Reason == condition.NoProgress || trouble.Reason == condition.MachinesFail {
-			trouble = Trouble{Reason: condition.CommandExits, Text: g.Concerns[i].Text}
+	told := g.tenantWaits()
+	if i := slices.IndexFunc(told, func(c wait.Cause) bool { return isObstacle(c) && c.Reason.IsFailure }); i >= 0 {
+		// Machines that fail only follow from such a failure, and the boot of a test is no progress.
+		steps, isBusy = nil, false
+		if trouble.Reason == nil || trouble.Reason == wait.MachineFails {
+			trouble = told[i]
 		}
 	}
-	trouble.Text = cmp.Or(g.Status.Stalled, trouble.Text)
+	if trouble.Detail == "" && len(g.Concerns) > 0 {
+		trouble = wait.Cause{Node: string(g.Concerns[0].Node), Detail: g.Concerns[0].Text}
+	}
+	trouble.Detail = cmp.Or(g.Status.Stalled, trouble.Detail)
 	if at := g.Status.ResumesAt; !at.IsZero() {
-		trouble = Trouble{Reason: condition.NoCapacity, Text: g.Status.HaltReason + ", so the rollout waits until " + at.UTC().Format(wording.Minute)}
+		trouble = wait.Cause{Reason: wait.Shortage, Detail: g.Status.HaltReason + ", so the rollout waits until " + at.UTC().Format(wording.Minute)}
 	}
 	if limit, waits := g.troubleAtLimit(); waits && f.Err == nil && f.Status.StoreErr() == nil {
 		trouble = limit
@@ -272,18 +290,21 @@ func (f *Facts) effortOf(g *Group) effort {
 		steps:   steps,
 		isBusy:  isBusy,
 		trouble: trouble,
+		wait:    f.waitOf(g),
 	}
 }
 
 // troubleOf returns the error that best explains why some slots do not advance.
-func (f *Facts) troubleOf(a Activity) Trouble {
+func (f *Facts) troubleOf(a Activity) wait.Cause {
 	switch storeErr := f.Status.StoreErr(); {
 	case storeErr != nil:
-		return Trouble{Reason: condition.StoreFails, Text: storeErr.Error()}
+		return wait.Cause{Reason: wait.Store, Detail: storeErr.Error()}
+	case errors.Is(f.Err, provisioning.ErrStore):
+		return wait.Cause{Reason: wait.Store, Detail: f.Err.Error()}
 	case f.Err != nil:
-		return Trouble{Reason: reasonOfError(f.Err), Text: f.Err.Error()}
-	case a.Trouble.Text == "" && f.ListError != "":
-		return Trouble{Reason: reasonOfFailedCall(f.ListError), Text: "the machines cannot be listed: " + f.ListError}
+		return wait.Cause{Reason: wait.NotInForce, Detail: f.Err.Error()}
+	case a.Trouble.Detail == "" && f.ListError != "":
+		return wait.Cause{Reason: reasonOfFailedList(f.ListError), Detail: "the machines cannot be listed: " + f.ListError}
 	}
 	return a.Trouble
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/core/wait"
 )
 
 // minutes returns the first letter of the state in each of 14 minutes, and the last verdict. The group has one of three machines up.
@@ -49,7 +50,7 @@ func TestAHeadStallsWhileItsTaskIsBlocked(t *testing.T) {
 		assert.False(t, report.Groups["db"].CallsPerson())
 	}
 	assert.Equal(t, condition.UploadFails, report.Groups["job"].Reason)
-	assert.Equal(t, condition.NoProgress, report.Groups["db"].Reason)
+	assert.Equal(t, condition.MembersWait, report.Groups["db"].Reason)
 }
 
 func TestTheStateOverTime(t *testing.T) {
@@ -72,7 +73,7 @@ func TestTheStateOverTime(t *testing.T) {
 		"a pause does not count":        {"bbbbbbbbbbbbpp", condition.Starting, func(m int, f *Facts, g *Group) { f.Status.Paused, g.AwaitsTurn = m < 12, true }},
 		"an error outlasts the next call": {stalls, condition.NoCapacity, func(m int, _ *Facts, g *Group) {
 			if m == 5 {
-				g.Activity.Trouble = Trouble{Reason: condition.NoCapacity, Text: "sold out"}
+				g.Activity.Trouble = wait.Cause{Reason: wait.SoldOut, Detail: "sold out"}
 			}
 		}},
 		"a bad program blocks at once":  {"bbbbbbbbbbbbbb", condition.ProgramFails, func(_ int, _ *Facts, g *Group) { g.Concerns = call(condition.ProgramFails) }},
@@ -83,12 +84,12 @@ func TestTheStateOverTime(t *testing.T) {
 		}},
 		"a head waits as long as its task runs":  {goesOn, condition.Starting, func(_ int, f *Facts, _ *Group) { addAwaitedTask(f).Busy = true }},
 		"a head waits as long as its task boots": {goesOn, condition.Starting, func(_ int, f *Facts, _ *Group) { addAwaitedTask(f).Steps = boot(1) }},
-		"a head and a task that wait for each other stall": {stalls, condition.NoProgress, func(_ int, f *Facts, _ *Group) {
+		"a head and a task that wait for each other stall": {stalls, condition.MembersWait, func(_ int, f *Facts, _ *Group) {
 			addAwaitedTask(f)
 			f.Groups[0].Up = 0
 		}},
 		"a task does not wait for a deploy that waits for it": {stalls, condition.NoCapacity, func(_ int, f *Facts, _ *Group) {
-			addAwaitedTask(f).Activity.Trouble = Trouble{Reason: condition.NoCapacity, Text: "sold out"}
+			addAwaitedTask(f).Activity.Trouble = wait.Cause{Reason: wait.SoldOut, Detail: "sold out"}
 			f.Groups[0].Program.Pending = true
 		}},
 		"a user waits as long as its need": {goesOn, condition.Starting, func(_ int, f *Facts, g *Group) {

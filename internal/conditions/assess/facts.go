@@ -135,8 +135,12 @@ type Activity struct {
 	Steps       []Step
 	HeldByPause bool
 	HasBadSpec  bool
-	Trouble     Trouble
-	Refusal     Trouble // a call that the provider refuses, and that no pause holds back
+	HoldsDrain  bool // a tenant holds a drain, and has given no cause of its own
+
+	// Trouble is a failure after which the service tries again. It has no Reason if it is only worth quoting.
+	Trouble wait.Cause
+	Refusal wait.Cause // a call that the provider refuses, and that no pause holds back
+	Wait    wait.Cause // the worst one that is neither a failure nor a pause
 
 	LongestDrain Drain // zero if no drain is counting down
 }
@@ -145,13 +149,6 @@ type Activity struct {
 type Drain struct {
 	Node   provisioning.LogicalNodeID
 	EndsAt time.Time // a job that goes on, or an outage, can put it off
-}
-
-// Trouble is a failure after which the service tries again. Its zero value is none.
-type Trouble struct {
-	Reason condition.Reason
-	Node   provisioning.LogicalNodeID
-	Text   string
 }
 
 // Step is work on a machine that is under way, and either has a time limit of its own or is a hand-over.

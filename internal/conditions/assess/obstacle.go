@@ -4,12 +4,11 @@ package assess
 
 import (
 	"cmp"
-	"errors"
 	"slices"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
-	"github.com/swactor/provisioning/internal/conditions/reasons"
+	"github.com/swactor/provisioning/internal/core/wait"
 )
 
 // NeedsPhonehome explains [Want.LacksPhonehome].
@@ -19,13 +18,6 @@ func blocked(reason condition.Reason, format string, args ...any) Verdict {
 	v := verdictOf(condition.Blocked, reason, format, args...)
 	v.Obstacle = reason
 	return v
-}
-
-func reasonOfError(err error) condition.Reason {
-	if errors.Is(err, provisioning.ErrStore) {
-		return condition.StoreFails
-	}
-	return condition.NotInForce
 }
 
 func (f *Facts) obstacleOfCluster() (v Verdict, has bool) {
@@ -55,17 +47,13 @@ func (f *Facts) pause() Verdict {
 		return progressing(condition.Recovering, waits)
 	}
 	if why := f.Status.PauseReason; why != "" {
-		return blocked(condition.StoreOutdated, "is paused, because %s", why)
+		v := blocked(condition.StoreOutdated, "is paused, because %s", why)
+		if f.Status.Hold == provisioning.HeldUnheard { // neither another store nor a resume would help
+			v.cause = wait.Unheard
+		}
+		return v
 	}
 	return blocked(condition.Paused, "is held back by the pause")
-}
-
-// withRemediesOfHold corrects the remedies of a cluster that has heard no machine, which neither another store nor a resume would help.
-func (f *Facts) withRemediesOfHold(v Verdict) Verdict {
-	if v.Reason == condition.StoreOutdated && f.Status.Hold == provisioning.HeldUnheard {
-		v.Remedies = []condition.Remedy{reasons.RestoreHome, reasons.SwitchOn, reasons.Claim}
-	}
-	return v
 }
 
 // obstacleOf is for a group that is not ready. needCalls says that it waits for a group which needs a person. That is then the
@@ -89,9 +77,14 @@ func (f *Facts) obstacleOf(g *Group, needCalls bool) (v Verdict, has bool) {
 	case needCalls:
 		return Verdict{}, false
 	case !g.Task && (g.RestsForBadSpec || g.Activity.HasBadSpec):
-		return blocked(condition.InvalidSpec, "gets no machine, because the provider does not accept its settings%s", g.Activity.Trouble.quote()), true
+		const refused = "gets no machine, because the provider does not accept its settings"
+		return blocked(condition.InvalidSpec, "%s", withCauses(refused, wait.Cause{}, wait.Cause{Detail: g.Activity.Trouble.Detail})), true
 	case s.Capped && !f.maySpendLess():
-		return blocked(condition.SpendingCap, "does not fit under the spending cap"), true
+		v = blocked(condition.SpendingCap, "does not fit under the spending cap")
+		if w := g.Activity.Wait; w.Reason == wait.SpendingCap {
+			v.Node, v.Phrase = provisioning.LogicalNodeID(w.Node), withCauses(v.Phrase, w, wait.Cause{})
+		}
+		return v, true
 	}
 	if f.Managed && f.Status.Paused && !f.goesOnInPause(g) {
 		return f.pause(), true
@@ -115,7 +108,7 @@ func (g *Group) callsPerson() bool {
 // call returns the verdict on a group that calls a person.
 func (g *Group) call() Verdict {
 	v := blocked(cmp.Or(g.Concerns[0].Reason, condition.NoProgress), "needs a person: %s", g.Concerns[0].Text)
-	v.Node = g.Concerns[0].Node
+	v.Node, v.cause = g.Concerns[0].Node, g.Concerns[0].Wait
 	v.hasWorkingMember = g.HasWorkingMember
 	v.mayNamePrimary = g.SwitchesOver && v.Reason == condition.HandoverFails
 	return v

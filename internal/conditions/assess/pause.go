@@ -69,7 +69,7 @@ func (f *Facts) withoutPause(stalled map[groupID]bool) *Facts {
 	for i := range unpaused.Groups {
 		g := &unpaused.Groups[i]
 		g.Concerns = slices.DeleteFunc(slices.Clone(g.Concerns), func(c Concern) bool { return c.Reason == condition.Paused })
-		if refusal := g.Activity.Refusal; refusal.Text != "" {
+		if refusal := g.Activity.Refusal; refusal.Reason != nil {
 			g.Activity.Trouble = refusal
 		} else if !stalled[g.ID] {
 			g.Busy = true

@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/condition"
-	"github.com/swactor/provisioning/internal/core/lifecycle"
 )
 
 // QuotaQueue is shared by the clusters of one account. Its zero value is ready, and it is safe for concurrent use.
@@ -52,13 +50,4 @@ func (q *QuotaQueue) follow(g *Group, e *provisioning.Explanation, isRefused boo
 // no progress for a group that has lost half of its machines meanwhile.
 func (g *Group) movesUpInQuota(lookedAt time.Time) bool {
 	return !g.QuotaMovedAt.IsZero() && !g.QuotaMovedAt.Before(lookedAt) && 2*g.Up > g.Count
-}
-
-// isRefusedForQuota reports whether the last answer to a slot with this trouble was that the quota is used up.
-func isRefusedForQuota(driver *provisioning.ClusterDriver, e *provisioning.Explanation, trouble Trouble) bool {
-	if trouble.Reason != condition.NoCapacity {
-		return false
-	}
-	record, exists := driver.Node(e.Node)
-	return exists && lifecycle.Read(driver, &record).Create.Refusal == lifecycle.Quota
 }

@@ -70,7 +70,7 @@ var (
 	CallFails = row(Reason{Name: "CallFails", For: "a call that succeeds", IsFailure: true,
 		EndedBy: Outside, Stalls: "ProviderRefuses", Remedies: do(action.CheckAccount, action.CheckProvider)})
 	MachineFails = row(Reason{Name: "MachineFails", For: "a machine that works", IsFailure: true,
-		EndedBy: Outside, Stalls: "MachinesFail", Remedies: do(action.ReadLogs)})
+		EndedBy: Outside, Stalls: "MachinesFail", Remedies: do(action.ReadLogs, action.CheckNetwork)})
 )
 
 // The steps of an attempt that goes well.

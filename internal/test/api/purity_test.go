@@ -35,7 +35,7 @@ func pureRooms(t *testing.T) []string {
 		"internal/core/hearing/cluster.go", "internal/core/hearing/evidence.go", "internal/core/hearing/outage.go", "internal/core/hearing/witness.go",
 		"internal/conditions/wording/wording.go",
 		"internal/conditions/assess/derive.go", "internal/conditions/assess/goal.go", "internal/conditions/assess/obstacle.go", "internal/conditions/assess/memory.go",
-		"internal/conditions/assess/alarms.go", "internal/conditions/assess/pause.go")
+		"internal/conditions/assess/waits.go", "internal/conditions/assess/alarms.go", "internal/conditions/assess/pause.go")
 }
 
 // typeImports are the packages that a pure file imports only to name a type.
