@@ -316,6 +316,7 @@ type keeping struct {
 	observer   assess.Observer
 	conditions assess.Report // of its last look
 	taskClient
+	waitWatch
 }
 
 // withKeeper makes the keeper of a process, and returns the configuration for its controller.

@@ -219,6 +219,7 @@ func (w *world) everyMinute() {
 		}
 	}
 	w.countMinute()
+	w.judgeWaits()
 	if w.tested != nil {
 		w.watchImage()
 	}
