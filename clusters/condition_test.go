@@ -152,8 +152,8 @@ func TestAHeadThatWaitsForATaskStallsWithIt(t *testing.T) {
 		assert.EqualValues(t, "db", head.Group)
 
 		w.Cut(func(key provisioning.ExternalKey) bool { return key.Node == "job-0" })
-		stalled := conditionAfter(w, 12*time.Minute, "stalled NoProgress")
-		assert.Equal(t, "stalled NoProgress", brief(stalled.Conditions["db"]))
+		stalled := conditionAfter(w, 12*time.Minute, "stalled SeemLost")
+		assert.Equal(t, "stalled SeemLost", brief(stalled.Conditions["db"]))
 		assert.Contains(t, stalled.Conditions["db"].Message, "db waits for job")
 		assert.EqualValues(t, "job", stalled.Condition.Group)
 	})

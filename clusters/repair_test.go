@@ -77,7 +77,7 @@ func TestTheMessagesNameAStandInAndTheDrainOfASilentMachine(t *testing.T) {
 		time.Sleep(45 * time.Minute)
 
 		w.Machines.SetSilent(members.List(c.Controller, "app")[0].Key, true)
-		c = conditionAfter(w, 14*time.Minute, "progressing Starting")
+		c = conditionAfter(w, 14*time.Minute, "progressing Draining")
 		require.Equal(w.T, 3, c.Controller.Status().Up)
 		require.Contains(w.T, c.Condition.Message, "has 3 of 3 machines up, 1 of them only until a replacement is up")
 
