@@ -10,11 +10,12 @@ import (
 	"slices"
 
 	"github.com/swactor/provisioning/internal/core/seam"
+	"github.com/swactor/provisioning/internal/core/tag"
 )
 
 var (
 	errAnswersAgain = errors.New("it passes its check again, and stays if it passes the next one too")
-	errSeemsOffline = errors.New(seam.SeemsOffline)
+	errSeemsOffline = tag.Mark(tag.SeemsOffline, errors.New("it is kept until its provider answers, because the fault may be in the service's own network"))
 )
 
 // A revocableDrain is what a drainingBackend has to know about a node that may return.

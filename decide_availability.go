@@ -121,7 +121,9 @@ func (c *groupCapacity) recordProgress(n *node, before, after attemptProgress, n
 func recordAttemptEnd(state *availability.State, n *node, before attemptProgress, nextAttempt NodeAttemptID, now instant) {
 	state.RecordEnded(availability.Attempt(n.attempt))
 	closeFor := func(cause FailureCause) {
-		state.Close(closeReason(n.failedReason, cause), availability.Attempt(nextAttempt), now)
+		reason := closeReason(n.failedReason, cause)
+		reason.Tag = uint8(n.failedTag)
+		state.Close(reason, availability.Attempt(nextAttempt), now)
 	}
 
 	cause := n.failedCause

@@ -422,6 +422,7 @@ func (g *desiredGroup) isUp(n *node, now instant) bool {
 // A failure describes how an attempt fails.
 type failure struct {
 	text string
+	tag  MessageTag
 
 	// cause is NoCause if none of the named causes applies.
 	cause FailureCause
@@ -438,6 +439,11 @@ type failure struct {
 
 func (f failure) withRetryAfter(wait time.Duration) failure {
 	f.retryAfter = wait
+	return f
+}
+
+func (f failure) withTag(t MessageTag) failure {
+	f.tag = t
 	return f
 }
 
@@ -480,9 +486,9 @@ func (n *node) leave(why LeaveReason, f failure, policy *RetryPolicy, now instan
 func (n *node) leaveFor(why LeaveReason, policy *RetryPolicy, now instant) {
 	switch why {
 	case leavesLost:
-		n.endAsLost(confirmedLossFailure(n.loss.reason), policy, now)
+		n.endAsLost(confirmedLossFailure(n.loss.reason).withTag(n.loss.tag), policy, now)
 	case leavesSuspected:
-		n.leave(why, lossFailure(n.loss.reason), policy, now)
+		n.leave(why, lossFailure(n.loss.reason).withTag(n.loss.tag), policy, now)
 	default:
 		n.leave(why, failure{text: why.rule().text}, policy, now)
 	}

@@ -10,6 +10,8 @@ package provisioning
 import (
 	"cmp"
 	"time"
+
+	"github.com/swactor/provisioning/internal/core/tag"
 )
 
 const (
@@ -65,7 +67,7 @@ func (r *rolloutState) reviewShortage(g *desiredGroup, counts *roleCounts, facts
 	if r.shortage.haltsAt().Due(now) {
 		r.shortage = shortage{halts: countUp(r.shortage.halts), hasHalted: true}
 		r.haltedAfter = g.rollout.HaltAfter
-		r.lastFailure = shortageText
+		r.setLastFailure(shortageText, tag.Shortage)
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/swactor/provisioning/internal/core/seam"
+	"github.com/swactor/provisioning/internal/core/tag"
 	"github.com/swactor/provisioning/internal/core/wait"
 )
 
@@ -157,7 +157,7 @@ func (e *Explanation) addDrainWait(l *waitList) {
 	case e.Failures > 0: // It has reported work before.
 		l.add(wait.Working, e.LastError, until)
 	default:
-		l.add(wait.Working, e.workText, until)
+		l.add(wait.Working, cmp.Or(e.putOff, e.workText), until)
 	}
 }
 
@@ -194,11 +194,11 @@ func (e *Explanation) addFailure(l *waitList) {
 		detail = ""
 	}
 	failedCall := wait.CallFails
-	if strings.Contains(e.LastError, seam.NoTurn) {
+	if tag.GotNoTurn(e.lastErrorTag) {
 		failedCall = wait.RateLimited
 	}
 	boots := e.Stage == StageBootstrapRunning && e.Intent == Active
-	isAboutMachine := e.DrainBy.After(e.Now) && !e.drainOffline || boots || strings.HasPrefix(e.LastError, noEndpointYet)
+	isAboutMachine := e.DrainBy.After(e.Now) && !e.drainOffline || boots || e.lastErrorTag == tag.NoAddressYet
 	if e.Failures > 0 && e.LastError != "" && e.LastError != detail && !isAboutMachine {
 		reason, detail = failedCall, e.LastError
 	}
@@ -246,22 +246,16 @@ func (n *node) earlierRefusal() *wait.Reason {
 
 // addRuleWait adds the wait of the ladder itself. A look-up and the delay before the next are one wait.
 func (e *Explanation) addRuleWait(l *waitList) {
-	said := func(prefix string) string {
-		if why, given := strings.CutPrefix(e.LastError, prefix); given {
-			return why
-		}
-		return ""
-	}
 	needsAddress := e.Intent == Active && e.Stage == StageLeaseCreated
 	switch d := &e.Decision; {
 	case needsAddress && e.Paused: // The pause will stop the clock.
-		l.add(wait.Address, said(noEndpointYet), noLimit)
+		l.add(wait.Address, e.said(tag.NoAddressYet), noLimit)
 	case needsAddress && e.addressBy != 0 && !e.addressBy.AsTime().After(e.Now):
-		l.add(wait.LastLookup, said(noEndpointYet), noLimit)
+		l.add(wait.LastLookup, e.said(tag.NoAddressYet), noLimit)
 	case needsAddress:
-		l.add(wait.Address, said(noEndpointYet), e.addressBy.AsTime())
+		l.add(wait.Address, e.said(tag.NoAddressYet), e.addressBy.AsTime())
 	case d.Rule.Number == ruleAwaitBootstrap:
-		l.add(wait.Boot, said(noJoinYet), d.Until)
+		l.add(wait.Boot, e.said(tag.NoJoinYet), d.Until)
 	case d.Rule.Name == "keep-machine":
 		l.add(wait.Inspection, e.keptMachine+" is kept and billed", d.Until)
 	case d.Rule.Number == ruleAwaitOperation:

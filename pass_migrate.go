@@ -29,7 +29,9 @@ func (r rolloutState) withSlotFailures(n *node) rolloutState {
 	leftInGoodHealth := n.readyAt != 0 && n.failedAt == 0
 	if r.haltedAfter == 0 && r.isTargetSpec(n) && !leftInGoodHealth {
 		r.failureCount += n.offsetFailures
-		r.lastFailure = cmp.Or(n.failedReason, r.lastFailure)
+		if n.failedReason != "" {
+			r.setLastFailure(n.failedReason, n.failedTag)
+		}
 	}
 	return r
 }

@@ -51,6 +51,11 @@ type callLimiter struct {
 	// rations has learned no rate, and uses Next for the schedule of package ration. It lets nodes go
 	// ahead of that schedule if the region has credit for them.
 	pacer.Pacer[instant]
+
+	// refusalText is the error of the last call that was throttled. refusalTag is tag.NoTurn if that came
+	// from RateLimited or a manager's shared pace, and not from the provider.
+	refusalText string
+	refusalTag  MessageTag
 }
 
 // onlyRations reports whether the limiter exists only to ration look-ups. That ends with the first
@@ -110,7 +115,9 @@ func (r *rateLimits) recordDispatch(n *node) {
 // recordThrottled records that the provider has throttled a call of n that was sent at sentAt.
 func (r *rateLimits) recordThrottled(n *node, result *Completion, sentAt, now instant) {
 	retryAfter := min(max(result.RetryAfter, 0), n.group.tracker.policy.MaxRetryAfter)
-	r.findOrCreate(n, result.Kind).Refuse(n.limiterCalls, sentAt, now, retryAfter)
+	limiter := r.findOrCreate(n, result.Kind)
+	limiter.Refuse(n.limiterCalls, sentAt, now, retryAfter)
+	limiter.refusalText, limiter.refusalTag = result.Message, result.Tag
 }
 
 // recordLookup updates the credit of a region after the look-up of a booting machine, and starts

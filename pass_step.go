@@ -194,7 +194,7 @@ func (c *cluster) beginDelete(n *node, now instant) {
 		e := n.event(EventDeleting, now)
 		e.Leaving = n.leaving.why
 		e.Cause = n.failedCause
-		e.Reason = c.deleteReason(n)
+		e.Reason, e.Tag = c.deleteReason(n), n.failedTag
 		if n.isProtected() {
 			e.Reason += "; it has data, so its machine stays until its group or a person lets it go"
 		}
@@ -234,7 +234,7 @@ func (c *cluster) reap(n *node, now instant) {
 		c.counts.countIfUnused(n.group)
 
 		e := n.event(EventReaped, now)
-		e.Reason = c.deleteReason(n)
+		e.Reason, e.Tag = c.deleteReason(n), n.failedTag
 		c.emit(e)
 	})
 }

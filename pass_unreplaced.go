@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning/internal/conditions/wording"
+	"github.com/swactor/provisioning/internal/core/tag"
 )
 
 // atUnreplacedLimit is why a nodeInTheWay is ignored while its group may give up no further machine.
@@ -282,7 +283,9 @@ func (n *node) whyNoSuccessor() (why string, isFailure bool) {
 		return fmt.Sprintf("%s gets no machine: %s", n.id, refusal), true
 	case n.hasDrainHold():
 		return fmt.Sprintf("the drain of %s is held: %s", n.id, n.drainHold), false
-	case n.drainBy != 0 && n.cleanupFailures > 0:
+	case n.whyDrainIsPutOff() != "":
+		return fmt.Sprintf("the drain of %s waits: %s", n.id, n.lastError), false
+	case n.drainBy != 0 && n.cleanupFailures > 0 && n.lastErrorTag != tag.PutOff:
 		return fmt.Sprintf("%s does not answer its drain: %s", n.id, n.lastError), true
 	case n.drainBy != 0:
 		return fmt.Sprintf("%s is still draining", n.id), false

@@ -177,7 +177,7 @@ func (n *node) backOff(result *Completion, policy *RetryPolicy, now instant) {
 // nextEffectAt to the time of the next try.
 func (n *node) retryLater(result *Completion, count uint32, policy *RetryPolicy, now instant) {
 	state := n.mutableRareState()
-	state.lastError = result.describe()
+	state.setLastError(result.describe(), result.Tag)
 	state.lastFailureAt = now
 	n.nextEffectAt = now.Plus(policy.retryDelay(n, count, result.RetryAfter))
 }
@@ -260,9 +260,10 @@ func (n *node) recordFailure(f failure, policy *RetryPolicy, now instant) {
 
 	state := n.mutableRareState()
 	state.failedReason = f.text
+	state.failedTag = f.tag
 	state.failedCause = cmp.Or(f.cause, OtherCause)
 	state.failedAt = now
-	state.lastError = f.text
+	state.setLastError(f.text, f.tag)
 	state.lastFailureAt = now
 	state.loss = n.lossWhileLeaving()
 

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/swactor/provisioning/internal/core/tag"
 )
 
 // dataStory is a driver with one node, w-0, whose group has data.
@@ -110,7 +112,7 @@ func TestANodeThatHasLeftBeforeItsGroupHadDataEndsAtTheGate(t *testing.T) {
 	s.run(5*time.Minute, true)
 	n, at := s.d.cluster.state.find("w-0").clone(), nearestInstant(s.now)
 	n.data = noDataFlag
-	n.endAsLost(lossFailure(listedDead), exactPolicy(), at)
+	n.endAsLost(lossFailure(listedDead).withTag(tag.ListedDead), exactPolicy(), at)
 	n.beginDelete(leavesLost, exactPolicy(), at)
 	require.Equal(t, DestroyLease, decide(n, n.template, at).operation)
 

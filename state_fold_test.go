@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/swactor/provisioning/internal/core/tag"
 	"github.com/swactor/provisioning/internal/test/verify"
 )
 
@@ -1158,15 +1159,17 @@ func TestFold_StageDeadline(t *testing.T) {
 	for _, row := range []struct {
 		from func(*ManagedNode)
 		text string
+		tag  MessageTag
 	}{
-		{asLeased, "the machine had no endpoint in time"},
-		{asReachable, "the bootstrap did not finish in time"},
-		{asBootstrapping, "the bootstrap did not finish in time"},
-		{asJoined, "the bootstrap did not finish in time"},
+		{asLeased, "the machine had no endpoint in time", tag.None},
+		{asReachable, "the bootstrap did not finish in time", tag.BootTimeout},
+		{asBootstrapping, "the bootstrap did not finish in time", tag.BootTimeout},
+		{asJoined, "the bootstrap did not finish in time", tag.BootTimeout},
 	} {
 		n := mustImportNode(t, nodeWith(row.from, withFailureCounts(2, 0), withStageDeadlineIn(0)))
 		want := n.export()
 		endsAsFailed(row.text)(&want)
+		want.Record.FailedTag, want.Retry.LastErrorTag = row.tag, row.tag
 		n.foldStageDeadline(exactPolicy(), now)
 		require.Equal(t, want, n.export(), "the facts are kept")
 		n.foldStageDeadline(exactPolicy(), nearestInstant(nowPlus(time.Second)))

@@ -28,6 +28,8 @@ import (
 	"cmp"
 	"fmt"
 	"time"
+
+	"github.com/swactor/provisioning/internal/core/tag"
 )
 
 // LossState says what is known about a machine that seems lost.
@@ -75,6 +77,7 @@ func (s *LossState) UnmarshalText(text []byte) error {
 // For a protected machine, reason, since and absentSince have other meanings; see state_data.go.
 type loss struct {
 	state  LossState
+	tag    MessageTag // belongs to reason; change both through setReason
 	reason string
 
 	// since is when the node began to seem lost.
@@ -123,7 +126,7 @@ const (
 	suspicionLapseTime = 10 * time.Minute
 )
 
-// These texts explain a loss in events and records. Some are stored and later compared.
+// These texts explain a loss in events and records.
 const (
 	nodeLost    = "the node was lost"
 	leaseEnded  = "the provider has ended the lease, as announced"
@@ -131,6 +134,11 @@ const (
 	notListed   = "the provider does not list it any more"
 	listedDead  = "the provider lists it as dead"
 )
+
+func (l *loss) setReason(reason string, t MessageTag) {
+	l.reason = reason
+	l.tag = tag.Known(t)
+}
 
 // wasReported reports whether the loss rests on a NodeSuspected, rather than on lists alone.
 func (l *loss) wasReported() bool {
@@ -199,10 +207,10 @@ func (n *node) isReadyWith(want *template) bool {
 }
 
 // suspect puts n into LossReported, and starts its tolerance.
-func (n *node) suspect(reason string, now instant) {
+func (n *node) suspect(reason string, t MessageTag, now instant) {
 	l := &n.mutableRareState().loss
 	l.state = LossReported
-	l.reason = reason
+	l.setReason(reason, t)
 	l.since = now
 }
 
@@ -212,7 +220,7 @@ func (n *node) clearLoss() {
 	if n.ready {
 		// These were about the look-ups of the suspected machine.
 		n.nextEffectAt = 0
-		n.lastError = ""
+		n.setLastError("", tag.None)
 	}
 }
 
@@ -225,7 +233,7 @@ func (n *node) foldSuspected(o *Observation, now instant) (ignored string) {
 	case n.lastCheckDue && o.Checked:
 		// The node is leaving already, and was checked one last time at the start of its drain. The
 		// result only shows whether its spec works; see classifyLastCheck.
-		n.lastError = o.Reason
+		n.setLastError(o.Reason, tag.None)
 		n.classifyLastCheck(false, now)
 		return ""
 
@@ -233,7 +241,7 @@ func (n *node) foldSuspected(o *Observation, now instant) (ignored string) {
 		return AlreadyFailed
 
 	case n.loss.state == NoLoss:
-		n.suspect(cmp.Or(o.Reason, "the node was reported as lost"), now)
+		n.suspect(cmp.Or(o.Reason, "the node was reported as lost"), o.Tag, now)
 
 	case n.loss.state == LossConfirmed, !n.loss.isWorthRepeating(lossWindow, now):
 		return AlreadySuspected
@@ -241,7 +249,7 @@ func (n *node) foldSuspected(o *Observation, now instant) (ignored string) {
 	case n.loss.reportedAt == 0 && n.loss.state == LossUnchecked:
 		// So far the loss has rested on lists. This first report would be final at once, so go
 		// back to LossReported, where there is time to withdraw it.
-		n.suspect(cmp.Or(o.Reason, n.loss.reason), now)
+		n.suspect(cmp.Or(o.Reason, n.loss.reason), o.Tag, now)
 	}
 
 	if isFirstReport := n.loss.reportedAt == 0; isFirstReport {
@@ -360,7 +368,7 @@ func (n *node) foldLossLookup(result *Completion, policy *RetryPolicy, now insta
 	case exists && agentStillSuspected:
 		// The machine runs, but that does not show that its agent works.
 		n.nextEffectAt = now.Plus(suspicionLapseTime / 2)
-		n.lastError = ""
+		n.setLastError("", tag.None)
 
 	case exists:
 		n.clearLoss()
@@ -370,7 +378,7 @@ func (n *node) foldLossLookup(result *Completion, policy *RetryPolicy, now insta
 		l.state = LossConfirmed
 
 	case gone:
-		n.endAsLost(confirmedLossFailure(l.reason).withRetryAfter(result.RetryAfter), policy, now)
+		n.endAsLost(confirmedLossFailure(l.reason).withTag(l.tag).withRetryAfter(result.RetryAfter), policy, now)
 
 	case unverifiable:
 		// We stop waiting for an answer. Nothing has confirmed the loss, so it becomes a
@@ -379,7 +387,7 @@ func (n *node) foldLossLookup(result *Completion, policy *RetryPolicy, now insta
 		l.reportedAt = now
 
 	default:
-		n.lastError = result.describe()
+		n.setLastError(result.describe(), result.Tag)
 		n.retryLookupLater(result, policy, now)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/core/lifecycle"
-	"github.com/swactor/provisioning/internal/core/seam"
+	"github.com/swactor/provisioning/internal/core/tag"
 	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
@@ -64,7 +64,11 @@ func (dr *drains) answer(key provisioning.ExternalKey, hold wait.Cause) error {
 	if hold.Reason == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: %s", provisioning.ErrDrainHeld, hold.Detail)
+	err := fmt.Errorf("%w: %s", provisioning.ErrDrainHeld, hold.Detail)
+	if hold.Reason == wait.Proxies && dr.Kind.Turns() == nil { // the hold of a member also protects its data
+		return tag.Mark(tag.AwaitsProxies, err)
+	}
+	return err
 }
 
 // letGo releases a machine that is no member of a quorum, or says why it has to wait.
@@ -84,7 +88,7 @@ func (dr *drains) letGo(key provisioning.ExternalKey) wait.Cause {
 		}
 	}
 	if dr.awaitProxies(m) {
-		return dr.ProxyWait(m, seam.AwaitsProxies)
+		return dr.ProxyWait(m, "its proxies have yet to take it out of their lists")
 	}
 	dr.Release(m, dr.Needed || dr.HasRounds)
 	return wait.Cause{}

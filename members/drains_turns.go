@@ -48,7 +48,7 @@ func (dr *drains) whyMemberAwaitsProxies(m *machine.Machine) string {
 		return ""
 	}
 	if dr.awaitProxies(m) {
-		return "it has its turn, and waits until its proxies have dropped it" // not seam.AwaitsProxies, because it has data
+		return "it has its turn, and waits until its proxies have dropped it"
 	}
 	return ""
 }

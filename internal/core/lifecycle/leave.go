@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/core/seam"
+	"github.com/swactor/provisioning/internal/core/tag"
 )
 
 // Doubt says whether the machine seems lost. Most of that is forgotten when the node leaves.
 type Doubt struct {
 	State  provisioning.LossState // how far the controller has come with its judgement
 	Reason string                 // for people; empty unless the last news of the machine is a loss or a suspicion
+	Tag    tag.Tag                // that of Reason
 	Since  time.Time              // when that news came
 	// Unlisted says that the provider's last list lacks the machine, which may also mean that lists lag.
 	Unlisted bool
@@ -28,7 +29,7 @@ type Doubt struct {
 
 func doubtOf(r *provisioning.NodeRecord) Doubt {
 	return Doubt{
-		State: r.Loss.State, Reason: r.Loss.Reason, Since: r.Loss.Since, Unlisted: !r.Loss.AbsentSince.IsZero(),
+		State: r.Loss.State, Reason: r.Loss.Reason, Tag: r.Loss.Tag, Since: r.Loss.Since, Unlisted: !r.Loss.AbsentSince.IsZero(),
 		SuspectedAt: r.Leaving.SuspectedAt, Tolerance: r.Leaving.Tolerance, Accused: !r.Leaving.SuspectedAt.IsZero() && !r.Leaving.Checked,
 	}
 }
@@ -118,7 +119,7 @@ func leaveOf(m *provisioning.ManagedNode) Leave {
 		Planned: requested || slices.Contains(plannedReasons, l.Reason), Requested: requested, WasLetGo: l.WasLetGo, Forfeited: l.Forfeited,
 		Why: whyOf(l.Reason), Deleting: m.Intent == provisioning.Deleting,
 		Held: l.Held != "", Busy: l.Busy, Kept: !l.KeptUntil.IsZero(), Exited: l.Exited, HadWork: l.HadWork,
-		AwaitsProxies: strings.HasSuffix(l.Held, seam.AwaitsProxies),
+		AwaitsProxies: l.HeldTag == tag.AwaitsProxies,
 		LockedOut:     m.Record.Connection == nil && !l.StoodSince.IsZero() && l.Held == "",
 		LeaseEndsAt:   m.Record.Loss.LeaseEndsAt, LeaseOver: l.LeaseOver,
 	}
@@ -140,15 +141,17 @@ type Failure struct {
 	At     time.Time
 	// Machines counts the attempts of the slot that have failed in a row after they had a machine.
 	Machines int
-	// LastError is that of the last call that failed, even if the attempt goes on.
-	LastError   string
-	LastErrorAt time.Time
+	// LastError is that of the last call that failed, even if the attempt goes on. It may also say what a boot or a drain is
+	// waiting for, which LastErrorTag tells.
+	LastError    string
+	LastErrorTag tag.Tag
+	LastErrorAt  time.Time
 }
 
 func failureOf(m *provisioning.ManagedNode) Failure {
 	return Failure{
 		Cause: m.Record.FailedCause, Reason: m.Record.FailedReason, At: m.Record.FailedAt,
-		Machines: int(m.Retry.FailedMachines), LastError: m.Retry.LastError, LastErrorAt: m.Retry.LastFailureAt,
+		Machines: int(m.Retry.FailedMachines), LastError: m.Retry.LastError, LastErrorTag: m.Retry.LastErrorTag, LastErrorAt: m.Retry.LastFailureAt,
 	}
 }
 

@@ -68,7 +68,7 @@ type expiryKey struct{}
 // is not blamed for a request that it never got.
 type Expiry struct {
 	at     time.Time
-	holdup atomic.Pointer[func() string]
+	holdup atomic.Pointer[func() error]
 }
 
 // WithExpiry returns the context for an operation, and sets the time of its Expiry.
@@ -78,8 +78,8 @@ func WithExpiry(ctx context.Context, e *Expiry, at time.Time) context.Context {
 }
 
 // HoldUp notes that the operation of ctx, if there is one, waits for a rate limiter until end is called. If the operation
-// expires meanwhile, explain gives the message for that.
-func HoldUp(ctx context.Context, explain func() string) (end func()) {
+// expires meanwhile, explain gives the error for that.
+func HoldUp(ctx context.Context, explain func() error) (end func()) {
 	e, expires := ctx.Value(expiryKey{}).(*Expiry)
 	if !expires {
 		return func() {}
@@ -88,12 +88,15 @@ func HoldUp(ctx context.Context, explain func() string) (end func()) {
 	return func() { e.holdup.CompareAndSwap(&explain, nil) }
 }
 
-// ExplainHoldup returns the message for an operation that expires now, or "" unless it waits for a rate limiter.
-func (e *Expiry) ExplainHoldup() string {
+// IsHeldUp reports whether the operation is waiting for a rate limiter.
+func (e *Expiry) IsHeldUp() bool { return e.holdup.Load() != nil }
+
+// ExplainHoldup returns the error for an operation that expires now, or nil unless it waits for a rate limiter.
+func (e *Expiry) ExplainHoldup() error {
 	if explain := e.holdup.Load(); explain != nil {
 		return (*explain)()
 	}
-	return ""
+	return nil
 }
 
 // EndOf returns the earlier of the expiry and the deadline of a call, or zero if it has neither.

@@ -21,28 +21,6 @@ func textOfFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-// The store keeps these messages only as text, and code recognizes them there. If one were reworded, the code
-// would no longer recognize what an earlier release has stored. For example, a scaler would never clear a
-// suspicion that it had raised before the upgrade.
-func TestRecognizedTextsNeverChange(t *testing.T) {
-	for _, constant := range []struct{ file, name, text string }{
-		{"agents/stages.go", "listedAs", "the job system lists the agent as "},
-		{"executor.go", "droppedCall", "the executor was closed"},
-		{"executor.go", "interruptedCall", "interrupted by a stop: "},
-		{"internal/core/seam/backend.go", "NoEndpointYet", "no endpoint yet: "},
-		{"internal/core/seam/backend.go", "NoTurn", "provisioning: given up in the queue of the rate limiter"},
-		{"internal/core/seam/keeper.go", "AwaitsProxies", "its proxies have yet to take it out of their lists"},
-		{"state_fold.go", "noJoinYet", "no join yet: "},
-		{"state_health.go", "listedDead", "the provider lists it as dead"},
-		{"state_health.go", "nodeLost", "the node was lost"},
-	} {
-		declared := regexp.MustCompile(`\b` + constant.name + ` += "(.*?)"`).FindStringSubmatch(textOfFile(t, constant.file))
-		if assert.NotNil(t, declared, "%s does not declare %s", constant.file, constant.name) {
-			assert.Equal(t, constant.text, declared[1], constant.name)
-		}
-	}
-}
-
 func TestContributingListsEachDirectoryOfTests(t *testing.T) {
 	page := textOfFile(t, "docs/CONTRIBUTING.md")
 	entries, err := os.ReadDir(filepath.Join(root, "internal/test"))

@@ -69,6 +69,7 @@ var notForOperators = []string{
 
 	// These are no messages of ours, but texts that are stored or hashed, or the words of another system.
 	"shape_desired.go contentDigest", "event_journal.go apply", "contrib/replicas/answer.go storedTeardown",
+	"internal/core/tag/tag.go names",
 	"agents/gitea/client.go errNotFound", "agents/gitea/webhook.go ServeHTTP",
 	"agents/slurm/nodes.go faults", "agents/slurm/nodes.go listNodes",
 	"contrib/ec2/launch.go tagName", "contrib/gce/refusal.go isAbsent", "contrib/github/boot.go Probe",

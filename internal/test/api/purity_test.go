@@ -31,7 +31,7 @@ func pureRooms(t *testing.T) []string {
 	require.NotEmpty(t, kinds)
 	return append(slices.DeleteFunc(append(all, kinds...), others.MatchString), "internal/core/fit/fit.go", "internal/format/codec/codec.go", "internal/core/pacer/pacer.go", "internal/core/ration/ration.go",
 		"internal/core/units/instant.go", "internal/core/units/money.go", "internal/core/spend/spend.go", "internal/core/availability/availability.go",
-		"internal/core/slotset/pairs.go", "internal/core/slotset/set.go", "internal/supervise/exits/exits.go",
+		"internal/core/tag/tag.go", "internal/core/slotset/pairs.go", "internal/core/slotset/set.go", "internal/supervise/exits/exits.go",
 		"internal/core/hearing/cluster.go", "internal/core/hearing/evidence.go", "internal/core/hearing/outage.go", "internal/core/hearing/witness.go",
 		"internal/conditions/wording/wording.go",
 		"internal/conditions/assess/derive.go", "internal/conditions/assess/goal.go", "internal/conditions/assess/obstacle.go", "internal/conditions/assess/memory.go",

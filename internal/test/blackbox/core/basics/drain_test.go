@@ -199,8 +199,8 @@ func TestDrainTimeoutWhileTheServiceCrashes(t *testing.T) {
 func TestStillWorkingIsNoFailure(t *testing.T) {
 	drain, destroy := provisioning.Effect{Kind: provisioning.DrainNode}, provisioning.Effect{Kind: provisioning.DestroyLease}
 	wrapped := fmt.Errorf("3 jobs: %w", provisioning.ErrStillWorking)
-	require.Equal(t, provisioning.Completion{Kind: provisioning.DrainNode, Working: true}, drain.Failed(wrapped))
-	require.Equal(t, provisioning.Completion{Kind: provisioning.DrainNode, Working: true, RetryAfter: time.Minute},
+	require.Equal(t, provisioning.Completion{Kind: provisioning.DrainNode, Working: true, Message: "3 jobs"}, drain.Failed(wrapped))
+	require.Equal(t, provisioning.Completion{Kind: provisioning.DrainNode, Working: true, Message: "3 jobs", RetryAfter: time.Minute},
 		drain.Failed(provisioning.RetryAfter(wrapped, time.Minute)))
 	lost := drain.Failed(errors.Join(wrapped, provisioning.ErrLeaseLost))
 	require.Equal(t, provisioning.ClassLeaseLost, lost.Class)

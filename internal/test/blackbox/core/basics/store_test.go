@@ -772,7 +772,7 @@ func TestLaterFormat(t *testing.T) {
 	require.NoError(t, json.Unmarshal(text, &records))
 	for i, r := range records {
 		if r.Key == "format" {
-			records[i] = stSealed(r.Key, []byte{2, 6}) // field 1 is the number 6
+			records[i] = stSealed(r.Key, []byte{2, 7}) // field 1 is the number 7
 		}
 	}
 	store := &fakebackend.Store{}
