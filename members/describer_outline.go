@@ -29,11 +29,16 @@ func (ds *describer) Outline(c *provisioning.Controller) membership.Outline {
 	o.Task = ds.runs.outlineTask(result)
 	o.Conditions = ds.outlineMembers()
 	o.Phases = ds.outlinePhases()
+	for _, m := range ds.Machines {
+		if ds.mayStay(m) {
+			o.MayStay = append(o.MayStay, m.Key.Node)
+		}
+	}
 	if ds.Kind.Stage().HasFailed || result.Canceled || result.Ended { // it waits for nothing
 		return o
 	}
 	if r := ds.Memo.Rent.Rest; r != (group.Rest{}) {
-		o.Rest = &membership.Rest{Reason: r.Why, Until: r.Since.Add(r.Length), AwaitsNeed: r.AwaitsNeed}
+		o.Rest = &membership.Rest{Reason: r.Why, Until: r.Since.Add(r.Length), AwaitsNeed: r.AwaitsNeed, Machines: ds.Count}
 	}
 	if ds.Slots > 0 || ds.Kind.Stage().Runs {
 		o.WaitsFor = ds.Missing

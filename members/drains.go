@@ -130,17 +130,18 @@ func (dr *drains) awaitProxies(m *machine.Machine) (waits bool) {
 // takeDrainsBack lets the machines stay that a person has asked to leave, and to which nothing has been done yet.
 // It returns their keys.
 func (dr *drains) takeDrainsBack() (keys []provisioning.ExternalKey) {
-	if dr.IsFinite {
-		return nil
-	}
 	for _, m := range dr.Machines {
-		awaitsTurn := m.Leave.Held && dr.StageOf(m) <= group.AwaitsTurn && !m.Departure.IsUnlisted()
-		if m.Leave.Requested && awaitsTurn {
+		if dr.mayStay(m) {
 			dr.deliver(m, core.TakeBack, "")
 			keys = append(keys, m.Key)
 		}
 	}
 	return keys
+}
+
+// mayStay reports whether the drain of a machine can be taken back.
+func (b *base) mayStay(m *machine.Machine) bool {
+	return !b.IsFinite && m.Leave.Requested && m.Leave.Held && b.StageOf(m) <= group.AwaitsTurn && !m.Departure.IsUnlisted()
 }
 
 // awaitReturns waits until the store knows that some machines stay, whose drains have been taken back. The controller does not

@@ -80,6 +80,9 @@ func (ru *runs) outlineTask(r Result) *membership.Task {
 	}
 	o := &membership.Task{State: membership.TaskWaits, Count: ru.Count, Began: r.Began, Done: r.Done, Failures: r.Failures,
 		Excused: r.Excused, Failure: r.Failure, Canceled: r.Canceled, Ended: r.Ended, IdleUntil: r.IdleUntil}
+	o.Uploads = slices.ContainsFunc(ru.Machines, func(m *machine.Machine) bool { return m.Reports(ru.Now) && m.Report.Delivers() }) &&
+		!slices.ContainsFunc(ru.Machines, func(m *machine.Machine) bool { return m.Command.Runs() })
+	o.Reuses = ru.task.IsReusable()
 	switch isOver := ru.task.Run.Over && ru.task.Run.Began.Equal(r.Began) && !ru.task.AwaitsOutputs(); {
 	case isOver && r.Failure != "":
 		o.State = membership.TaskFailed

@@ -17,11 +17,8 @@ func capWarning(s provisioning.Status, g *provisioning.NodeGroupSpec, plan provi
 	if s.MaxSpendPerHour == 0 || !replaces && !slices.ContainsFunc(plan.Inserts, inGroup) {
 		return ""
 	}
-	price := math.Inf(1)
-	for _, a := range g.Capacity.Alternatives {
-		price = min(price, a.PricePerHour)
-	}
-	fitting := func(amount float64) int { return int(min(max(0, amount/price+1e-9), math.MaxInt32)) } // 0.3/0.1 is below 3
+	price := lowestPrice(g)
+	fitting := func(amount float64) int { return machinesFor(amount, price) }
 	var now provisioning.GroupStatus
 	if i := slices.IndexFunc(s.Groups, func(other provisioning.GroupStatus) bool { return other.Group == g.GroupID }); i >= 0 {
 		now = s.Groups[i]
@@ -44,5 +41,64 @@ func capWarning(s provisioning.Status, g *provisioning.NodeGroupSpec, plan provi
 	if effects == "" {
 		return ""
 	}
-	return fmt.Sprintf("The cluster spends %v an hour with a cap of %v, and a machine costs at least %v.%s", s.SpendPerHour, s.MaxSpendPerHour, price, effects)
+	return describeSpend(s, price) + effects
+}
+
+// warnOfSuccessor says that the cap has no room for the next machine of a slot, or returns "". isForced says that the present
+// machine does not wait for that one.
+func (r request) warnOfSuccessor(s provisioning.Status, slot *provisioning.Explanation, isForced bool) string {
+	g := r.controller.Shape().Group(slot.Group)
+	if s.MaxSpendPerHour == 0 || s.TearingDown || g == nil || slot.Leaving == "undesired" {
+		return ""
+	}
+	price, free := lowestPrice(g), s.MaxSpendPerHour-s.SpendPerHour
+	if m := outlineOf(r.controller, slot.Group).Majority; m != nil && m.Switchover && !isForced {
+		if machinesFor(free, price) > 0 {
+			return ""
+		}
+		return fmt.Sprintf("%s Its successor has to come first, so %s stays until you raise the cap, or another machine is given back.", describeSpend(s, price), slot.Node)
+	}
+	if n, exists := r.controller.Driver().Node(slot.Node); exists && slot.Stage != provisioning.StageDestroyed {
+		free += n.Record.PricePerHour
+	}
+	isRival := func(other provisioning.GroupStatus) bool { return other.Capped && other.Group != slot.Group }
+	switch {
+	case machinesFor(free, price) == 0:
+		return fmt.Sprintf("%s So %s gets no new machine until you raise the cap, or another machine is given back.", describeSpend(s, price), slot.Node)
+	case slices.ContainsFunc(s.Groups, isRival):
+		return fmt.Sprintf("%s Another group waits at the cap, and may get the money before %s has a new machine.", describeSpend(s, price), slot.Node)
+	}
+	return ""
+}
+
+// warnOfRenting says that the cap has no room for some new machines of a group, which replace all that it has, or returns "".
+func (r request) warnOfRenting(s provisioning.Status, id provisioning.NodeGroupID, machines int) string {
+	g := r.controller.Shape().Group(id)
+	if s.MaxSpendPerHour == 0 || g == nil {
+		return ""
+	}
+	price := lowestPrice(g)
+	room := machinesFor(s.MaxSpendPerHour-s.SpendPerHour+r.controller.Driver().StatusOf(id).SpendPerHour, price)
+	if room >= machines {
+		return ""
+	}
+	return fmt.Sprintf("%s The cap has room for %s of %s.", describeSpend(s, price), several(room, "machine"), id)
+}
+
+// lowestPrice is for a group under a cap, which has a price for each alternative.
+func lowestPrice(g *provisioning.NodeGroupSpec) float64 {
+	price := math.Inf(1)
+	for _, a := range g.Capacity.Alternatives {
+		price = min(price, a.PricePerHour)
+	}
+	return price
+}
+
+// machinesFor returns how many machines an hourly amount pays for.
+func machinesFor(amount, price float64) int {
+	return int(min(max(0, amount/price+1e-9), math.MaxInt32)) // 0.3/0.1 is below 3
+}
+
+func describeSpend(s provisioning.Status, price float64) string {
+	return fmt.Sprintf("The cluster spends %v an hour with a cap of %v, and a machine costs at least %v.", s.SpendPerHour, s.MaxSpendPerHour, price)
 }

@@ -14,6 +14,8 @@ var (
 	style string
 	//go:embed page.js
 	clusterScript string
+	//go:embed page_redraw.js
+	redrawScript string
 	//go:embed page_group.js
 	groupScript string
 	//go:embed page_chart.js
@@ -23,5 +25,5 @@ var (
 	//go:embed page_action.js
 	actionScript string
 
-	page = []byte(strings.NewReplacer("/* style */", style, "/* scripts */", clusterScript+groupScript+chartScript+slotScript+actionScript).Replace(markup))
+	page = []byte(strings.NewReplacer("/* style */", style, "/* scripts */", clusterScript+redrawScript+groupScript+chartScript+slotScript+actionScript).Replace(markup))
 )

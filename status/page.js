@@ -1,4 +1,4 @@
-// This file draws the cluster and keeps it up to date.
+// This file draws the cluster and keeps it up to date. The scripts only display: the server chooses each state, warning and button.
 "use strict";
 // Data from the server is only inserted as text, never as markup: use textContent,
 // dataset and constant class names.
@@ -57,21 +57,6 @@ async function reasonOf(r) {
   return text.slice(0, 2000) || `status ${r.status} ${r.statusText}`.trim();
 }
 
-/**
- * Replaces only the children that have changed, so that a selected ID can be copied.
- * @type {(parent: HTMLElement, build: (next: DocumentFragment) => void) => void}
- */
-function redraw(parent, build) {
-  const next = document.createDocumentFragment(), old = [...parent.childNodes];
-  build(next);
-  for (const child of [...next.childNodes]) {
-    const before = old.shift();
-    if (!before) parent.append(child);
-    else if (!before.isEqualNode(child)) before.replaceWith(child);
-  }
-  for (const child of old) child.remove();
-}
-
 /** @type {(badge: {text: string, urgency: number}) => void} */
 function showBadge({ text, urgency }) {
   byId("state").textContent = byId("state").dataset.state = text;
@@ -87,9 +72,7 @@ function show() {
   byId("spend").value = s.maxSpendPerHour ? (s.spendPerHour || 0) / s.maxSpendPerHour : 0;
   byId("generation").textContent = "generation " + s.generation;
   byId("version").textContent = data.version || "";
-  offer(byId("pause"), "pause", "", !s.paused);
-  offer(byId("pause-all"), "pause-all", "", !s.pausedAll);
-  offer(byId("resume"), "resume", "", s.paused);
+  showButtons(byId("buttons"), data.buttons);
   showGroups();
   const concerns = data.attention.filter(c => c.urgency || !c.sinceMoved); // a queue that works is shown with its group
   showList(byId("attention"), concerns, (li, c) => {
@@ -100,8 +83,8 @@ function show() {
       make("b", li, `${count(c.slots)} ${c.state} `);
       li.append((c.slots > 1 ? "such as " : "") + c.node + (c.summary ? ": " + c.summary : ""));
     } else li.append(c.brief || c.text); // a click on the line shows the whole text
-    if (c.urgency && c.remedies) li.append(". To do: " + c.remedies[0].text);
-  }, !concerns.length && "Nothing");
+    showRemedies(li, c);
+  }, !concerns.length && "Nothing", c => c.node || c.group);
   byId("forgotten").parentNode.hidden = !data.forgotten.length;
   showEntries(byId("forgotten"), data.forgotten, (s.strangers || 0) + (s.orphans || 0));
   byId("watched").textContent = `This process has watched since ${clock.format(new Date(data.since))}.`;
@@ -118,13 +101,15 @@ function showEvents(list, events) {
     make("time", li, clock.format(new Date(e.at)) + " ");
     li.append(e.lead ? e.text.replace(/^\w+/, e.lead) : e.text);
     if (e.slots > 1) make("b", li, ` and ${count(e.slots - 1)} more`);
-  }, !events.length && "None");
+  }, !events.length && "None", e => `${e.node} ${e.text}`);
 }
 
-function showList(list, items, fill, note) {
+/** note is a last line, if any. A line keeps the focus for as long as keyOfItem returns the same for it. */
+function showList(list, items, fill, note, keyOfItem = item => item.node) {
   redraw(list, next => {
     for (const item of items) {
       const li = make("li", next);
+      li.key = keyOfItem(item);
       if (item.node) {
         li.dataset.node = item.node;
         li.tabIndex = 0;
@@ -147,12 +132,10 @@ function showGroups() {
     if (!parts) {
       const box = make("section", byId("groups")), head = make("div", box, undefined, "row");
       parts = { box, slots: [] };
-      make("h2", head, name);
+      make("h2", head, outline.title || name);
       parts.kind = make("span", head, undefined, "kind");
       parts.text = make("span", head);
-      parts.retry = make("button", head);
-      parts.back = make("button", head, "Roll back");
-      parts.resize = make("button", head, "Resize");
+      parts.buttons = make("span", head, undefined, "buttons");
       parts.needs = make("span", head, undefined, "needs");
       parts.verdicts = make("div", box);
       parts.images = make("p", box, undefined, "images");
@@ -167,7 +150,7 @@ function showGroups() {
     const place = previous ? previous.nextSibling : byId("groups").firstChild;
     if (place !== parts.box) place.before(parts.box);
     previous = parts.box;
-    showOutline(parts, outline, g?.desired || 0);
+    showOutline(parts, outline);
     showImages(parts.images, entryOf(data.images, name) || [], g?.halted);
     const alternatives = (data.status.alternatives || []).filter(a => a.group === name);
     if (alternatives.length && data.unlisted[name]) alternatives.push({ name: "without an alternative", machines: data.unlisted[name] });
@@ -176,29 +159,26 @@ function showGroups() {
     redraw(parts.halt, next => next.append(g?.haltReason || ""));
     showFailedBoot(parts.boot, entryOf(data.failedBoots, name));
     const pool = poolOf(name);
-    showCells(parts, states.get(name) || "", entryOf(data.activity, name) || "", pool?.queueUnknown, totals, Boolean(outline.members));
+    showCells(parts, states.get(name) || "", entryOf(data.activity, name) || "", outline.offline || "", totals, Boolean(outline.members));
     if (outline.members) showMembers(parts.slots, outline);
-    const isOver = sizesItself(outline) && !g?.desired; // "0 of 0 ready" would say nothing about a task that has ended
-    parts.text.textContent = g && !isOver ? aboutGroup(g) : g?.billed ? `${count(g.billed)} billed` : "";
+    parts.text.textContent = g ? aboutGroup(g, outline) : "";
     parts.pool.hidden = !pool;
     parts.pool.textContent = pool ? `${aboutJobs(pool)}\n${aboutMachines(pool, parts.slots)}` : "";
-    offerRetry(parts.retry, name, g?.halted);
-    offer(parts.back, "roll-back", name, data.fallbacks?.includes(name));
-    offer(parts.resize, "resize", name, g && !pool && !sizesItself(outline) && name !== "/orphans", g?.desired);
+    showButtons(parts.buttons, outline.buttons);
   }
   for (const [name, parts] of groups) {
     if (seen.has(name)) continue;
-    parts.box.remove();
+    drop(parts.box);
     groups.delete(name);
   }
-  byId("counts").textContent = aboutCounts(data.status);
+  byId("counts").textContent = aboutCounts(data.status, Object.values(data.groups || {}).reduce((sum, o) => sum + (o.lingering || 0), 0));
   document.body.toggleAttribute("data-cluster", Object.values(data.groups || {}).some(o => o.needs || o.membership || o.task));
   redraw(byId("legend"), next => {
     const activities = new Map([["busy", "ready busy"], ["idle", "ready idle"], ["agent not online", "ready no-agent"]]);
     for (const power of Object.values(powers)) activities.set(power, "ready " + power);
     for (const state of [...data.states, ...activities.keys()].filter(state => totals.has(state))) {
       const key = make("button", next);
-      key.dataset.state = state;
+      key.key = key.dataset.state = state;
       make("i", key, undefined, "swatch " + (activities.get(state) || classOf(state)));
       key.append(`${state} ${count(totals.get(state))}`);
     }
@@ -207,11 +187,14 @@ function showGroups() {
 
 /**
  * Describes the cluster or a group. "0 of 1,200 ready" would make a rollout look like an outage.
- * @type {(s: {ready: number, up: number, desired: number, billed: number, spendPerHour?: number, maxSpendPerHour?: number, unpriced?: number}) => string}
+ * @type {(s: {ready: number, up: number, desired: number, billed: number, spendPerHour?: number, maxSpendPerHour?: number, unpriced?: number}, lingering?: number) => string}
  */
-function aboutCounts(s) {
-  const working = s.up > s.ready ? `${count(s.up)} up, ${count(s.desired)} desired` : `${count(s.ready)} of ${count(s.desired)} ready`;
-  let text = s.desired || s.billed ? `${working}, ${count(s.billed)} billed` : "no machines";
+function aboutCounts(s, lingering) {
+  const counts = [];
+  if (s.up > s.ready) counts.push(`${count(s.up)} up`, `${count(s.desired)} desired`);
+  else if (s.desired) counts.push(`${count(s.ready)} of ${count(s.desired)} ready`);
+  if (lingering) counts.push(count(lingering) + (counts.length ? " more" : "") + (lingering > 1 ? " serve until they can leave" : " serves until it can leave"));
+  let text = s.desired || s.billed ? [...counts, `${count(s.billed)} billed`].join(", ") : "no machines";
   if (s.spendPerHour || s.maxSpendPerHour) text += `, spends ${perHour(s.spendPerHour || 0)}`;
   if (s.maxSpendPerHour) text += ` of at most ${perHour(s.maxSpendPerHour)}`;
   return text + (s.unpriced ? ` (${count(s.unpriced)} without a price)` : "");
@@ -243,9 +226,11 @@ function showFailedBoot(line, boot) {
 /** @type {(a: {name: string, machines: number, reason?: string}) => string} */
 const aboutAlternative = a => `${a.name}: ${count(a.machines)}` + (a.reason ? ` (closed: ${a.reason})` : "");
 
-function aboutGroup(g) {
-  let text = aboutCounts(g);
-  if (g.surplus) text += `; ${count(g.surplus)} billed and not desired`;
+/** @type {(g: Object, o: Outline) => string} */
+function aboutGroup(g, o) {
+  if (!g.desired && !g.billed && o.verdicts) return ""; // they say why it has no machines
+  let text = aboutCounts(g, o.lingering);
+  if (g.surplus && g.desired) text += `; ${count(g.surplus)} billed and not desired`;
   if (g.suspected) text += `; ${count(g.suspected)} suspected`;
   if (g.notReadySince) text += `; incomplete for ${ago(g.notReadySince)}`;
   if (g.halted) text += `; rollout halted ${ago(g.rolloutSince)} ago`;
@@ -309,12 +294,12 @@ function* lettersOf(runs) {
 
 // showCells sets the index, the state and the activity of each cell. Then drawCells draws them. In a group with names,
 // each cell is the start of a row.
-function showCells(parts, runs, activityRuns, queueUnknown, totals, isNamed) {
+function showCells(parts, runs, activityRuns, offlineRuns, totals, isNamed) {
   if (isNamed !== parts.cells.classList.contains("named")) {
-    parts.cells.replaceChildren();
+    [...parts.cells.children].forEach(drop);
     parts.slots = [];
   }
-  const activities = new Map(lettersOf(activityRuns));
+  const activities = new Map(lettersOf(activityRuns)), offline = new Map(lettersOf(offlineRuns));
   let at = 0;
   for (const [index, letter] of lettersOf(runs)) {
     const cell = parts.slots[at++] ??= isNamed ? makeMember(parts.cells) : makeCell(parts.cells);
@@ -322,10 +307,10 @@ function showCells(parts, runs, activityRuns, queueUnknown, totals, isNamed) {
     cell.state = data.states[letter.charCodeAt(0) - 97];
     cell.activity = { b: "busy", i: "idle" }[activities.get(index)];
     cell.power = powers[activities.get(index)];
-    cell.awaitsAgent = !queueUnknown && activities.get(index) === "n" && (cell.state === "ready" || cell.state === "outdated"); // or it would be idle
+    cell.awaitsAgent = offline.get(index) === "y";
     for (const key of [cell.state, activityOf(cell)]) if (key) totals.set(key, (totals.get(key) || 0) + 1);
   }
-  for (const cell of parts.slots.splice(at)) (isNamed ? cell.parentNode : cell).remove();
+  for (const cell of parts.slots.splice(at)) drop(isNamed ? cell.parentNode : cell);
   parts.cells.classList.toggle("named", isNamed);
   parts.cells.classList.toggle("few", !isNamed && data.status.desired <= 200);
 }

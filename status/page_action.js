@@ -1,28 +1,64 @@
-// This file shows what an action would destroy, and sends it once it is confirmed.
+// This file draws the buttons, shows what an action would destroy, and sends it once it is confirmed.
 
-/** The action of the open dialog. @type {?{action: string, id: string, count?: string, confirm?: string}} */
+/** @typedef {{label: string, route: string, id?: string, size?: number, force?: boolean}} Button */
+
+/** The action of the open dialog. @type {?{action: string, id: string, count?: string, force?: string, confirm?: string}} */
 let proposed = null;
 
-/**
- * Shows a button if the service allows its action and that applies. size is for "resize".
- * @type {(button: HTMLElement, action: string, id: string, applies: unknown, size?: number) => void}
- */
-function offer(button, action, id, applies, size) {
-  button.hidden = !applies || !data.allowed.includes(action);
-  button.dataset.action = action;
-  button.onclick = () => {
-    byId("action-name").textContent = button.textContent + (id && ": " + id);
-    byId("confirm").textContent = button.textContent;
-    byId("size-row").hidden = size === undefined;
-    byId("size").value = size ?? "";
-    byId("action").showModal();
-    preview({ action, id });
-  };
+/** @type {(parent: HTMLElement, buttons?: Button[]) => void} */
+function showButtons(parent, buttons = []) {
+  redraw(parent, next => buttons.forEach(button => makeButton(next, button)));
 }
 
-/** @type {(what: {action: string, id: string}, refused?: string) => Promise<void>} */
-async function preview({ action, id }, refused = "") {
+/** @type {(parent: Node, button: Button) => void} */
+function makeButton(parent, { label, route, id = "", size, force }) {
+  const button = make("button", parent, label);
+  button.key = button.dataset.action = route;
+  button.dataset.id = id;
+  if (size !== undefined) button.dataset.size = size;
+  if (force) button.dataset.force = "";
+}
+
+/**
+ * The button for each action of a remedy. A person takes the other actions elsewhere. target is the field of the line that names the
+ * slot or the group.
+ * @type {Record<string, Button & {target?: "node" | "group"}>}
+ */
+const remedyButtons = {
+  EndPause: { label: "Resume", route: "resume" },
+  Retry: { label: "Retry", route: "retry", target: "group" },
+  Drain: { label: "Retire", route: "retire", target: "node" },
+  DrainPresumed: { label: "Retire", route: "retire", target: "node" },
+  EndInspection: { label: "Retire", route: "retire", target: "node" },
+  GiveUp: { label: "Give up", route: "end-drain", target: "node", force: true },
+};
+
+/** @type {(li: HTMLElement, line: {urgency: number, group?: string, node?: string, remedies?: {action: string, text: string, erases?: boolean}[]}) => void} */
+function showRemedies(li, line) {
+  for (const [i, { action, text, erases }] of (line.remedies || []).entries()) {
+    const row = make("div", li, undefined, "remedy"), button = entryOf(remedyButtons, action), id = line[button?.target];
+    row.key = action;
+    make("span", row, (erases ? "As a last resort: " : i ? "Or else: " : line.urgency ? "To do: " : "If need be: ") + text);
+    const isAllowed = button && data.allowed.includes(button.route) && (!button.force || data.allowed.includes("retire"));
+    if (isAllowed && (id || !button.target)) makeButton(row, { ...button, id });
+  }
+}
+
+document.addEventListener("click", ({ target: button }) => {
+  const { action, id, size, force } = button.dataset;
+  if (!action) return;
+  byId("action-name").textContent = button.textContent + (id && ": " + id);
+  byId("confirm").textContent = button.textContent;
+  byId("size-row").hidden = size === undefined;
+  byId("size").value = size ?? "";
+  byId("action").showModal();
+  preview({ action, id, force });
+});
+
+/** @type {(what: {action: string, id: string, force?: string}, refused?: string) => Promise<void>} */
+async function preview({ action, id, force }, refused = "") {
   const mine = proposed = { action, id, count: byId("size").value };
+  if (force !== undefined) mine.force = force;
   byId("confirm").disabled = byId("preview").hidden = true;
   byId("refused").textContent = refused;
   const p = await ask("preview.json", mine).catch(e => ({ refused: "No preview: " + e.message }));
@@ -34,7 +70,7 @@ async function preview({ action, id }, refused = "") {
   mine.confirm = p.confirm;
   byId("action-text").textContent = p.text;
   byId("warning").textContent = p.warning || "";
-  byId("destroys").textContent = `This destroys ${p.destroys ? count(p.destroys) : "no"} machine${p.destroys > 1 ? "s" : ""}.`;
+  byId("destroys").textContent = `${p.hasStep ? "Apart from that, this" : "This"} destroys ${p.destroys ? count(p.destroys) : "no"} machine${p.destroys > 1 ? "s" : ""}.`;
   byId("action").dataset.destroys = p.destroys > 0;
   byId("ends").textContent = aboutDoomedJobs(p);
   byId("action").dataset.ends = Boolean(p.endsJobs);

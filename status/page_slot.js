@@ -9,8 +9,11 @@
  * @typedef {[string, string | number | undefined]} Fact
  */
 
+/** Keeps any other port, because machines behind one address differ only in that. @type {(address?: string) => string | undefined} */
+const withoutSSHPort = address => address?.replace(/^\[?(.*?)\]?:22$/, "$1");
+
 /** @type {(m?: Machine) => Fact[]} */
-const factsOf = (m = {}) => [["provider", m.provider], ["ID", m.id], ["address", m.address], ["type", m.type], ["region", m.region],
+const factsOf = (m = {}) => [["provider", m.provider], ["ID", m.id], ["address", withoutSSHPort(m.address)], ["type", m.type], ["region", m.region],
   ["zone", m.zone], ["age", m.rentedAt && ago(m.rentedAt)], ["rented for", m.rentedFor], ["alternative", m.alternative],
   ["price", m.pricePerHour && perHour(m.pricePerHour)]];
 
@@ -40,12 +43,21 @@ function showFacts(list, facts) {
   });
 }
 
-/** @type {(slot: {failure?: string, failedReason?: string, cause?: string, ready?: boolean}) => void} */
-function showFailure({ failure, failedReason, cause, ready }) {
+/** @type {(slot: {failure?: string, failedReason?: string}, advice?: string) => void} */
+function showFailure({ failure, failedReason }, advice = "") {
   byId("failure").hidden = !failure;
   byId("failure-name").textContent = failedReason ? "Failure" : "Failure of the previous attempt";
   redraw(byId("failure-text"), next => next.append(failure || ""));
-  byId("failure-help").hidden = ready || cause !== "other"; // the other causes are the provider's
+  redraw(byId("failure-help"), next => next.append(advice));
+}
+
+/** @type {(waits: {reason: string, for: string, detail?: string, until?: string}[]) => void} */
+function showWaits(waits) {
+  showList(byId("slot-waits"), waits, (li, w) => {
+    make("b", li, `It waits for ${w.for}` + (w.until ? `, at most ${span(Date.parse(w.until) - now())} more.` : "."));
+    make("span", li, " " + w.reason, "soft name");
+    if (w.detail) make("div", li, w.detail);
+  }, "", w => w.reason);
 }
 
 /** The reason is left out if the panel has it already. @type {(logs: BootLog[], failure?: string) => void} */
@@ -55,11 +67,10 @@ function showLogs(logs, failure) {
     for (const log of logs) {
       make("b", next, log.failedAt ? `End of the agent's log in attempt ${log.attempt}, which failed ${ago(log.failedAt)} ago` : "End of the agent's log so far");
       if (log.reason && !failure?.startsWith(log.reason.replace(/…$/, ""))) make("div", next, log.reason);
-      make("pre", next, log.text);
+      make("pre", next, log.text).key = log.text;
     }
   });
   for (const text of byId("logs").querySelectorAll("pre")) if (!known.has(text)) text.scrollTop = text.scrollHeight; // the last line says most
-  if (logs.length) byId("failure-help").hidden = true;
 }
 
 /** Puts a search into the address of the page, so that it outlasts a reload. @type {(text: string) => void} */
@@ -85,29 +96,38 @@ async function search() {
   return answer.entries?.[0];
 }
 
-/** @type {(id: string) => void} */
-function choose(id) {
+/** The element with which the panel was opened. @type {?HTMLElement} */
+let panelOpener = null;
+
+/** Shows a slot in the panel, which takes the focus. @type {(id: string, opener: HTMLElement) => void} */
+function choose(id, opener) {
   chosen = id;
-  explain().then(() => byId("slot").scrollIntoView({ block: "nearest" })).catch(lost);
+  panelOpener = opener;
+  explain().then(() => {
+    if (id !== chosen) return;
+    byId("slot").focus({ preventScroll: true });
+    byId("slot").scrollIntoView({ block: "nearest" });
+  }).catch(lost);
 }
 
-/** Slurm's nodes have fixed names, which are lent to machines. @type {(slot: Entry & {group: string}) => string | undefined} */
-function lackOfName(slot) {
-  if (!entryOf(data?.scalers, slot.group) || !poolOf(slot.group)?.serving) return;
-  if (slot.awaitsAgent) return "no name yet; the machine waits for one";
-  if (slot.state === "renting" || slot.state === "booting") return "no name yet; the machine gets one after its boot";
+function closePanel() {
+  const hadFocus = hasFocus(byId("slot")) || document.activeElement === document.body;
+  chosen = null;
+  byId("slot").hidden = true;
+  if (hadFocus) (panelOpener.isConnected ? panelOpener : byId("search")).focus();
+  drawCells();
 }
 
 /** @type {() => Promise<void>} */
 async function explain() {
   if (chosen === null) return;
-  const id = chosen, [e, logs] = await Promise.all([ask("slot.json", { id }), ask("log.json", { id })]);
+  const id = chosen, [e, logs, panel] = await Promise.all(["slot.json", "log.json", "panel.json"].map(route => ask(route, { id })));
   if (id !== chosen) return;
   byId("slot").hidden = false;
   byId("slot-name").textContent = id;
   byId("slot-agent").hidden = !e.agent;
   redraw(byId("slot-agent"), next => next.append(e.agent || ""));
-  byId("slot-state").textContent = [e.state, conditionOf(e), activityOf(e)].filter(Boolean).join(", ");
+  byId("slot-state").textContent = [e.state, panel.condition, activityOf(e)].filter(Boolean).join(", ");
   showList(byId("slot-jobs"), e.jobs || [], (li, job) => {
     make("span", li, "job ", "soft");
     make("span", li, job, "job");
@@ -115,17 +135,14 @@ async function explain() {
   // A failure may have many lines of output, so it stands only once.
   redraw(byId("slot-text"), next => next.append(e.refused && logs.length ? "The slot is gone, but the log of its last failed boot is kept." : e.refused || e.briefSummary || e.summary));
   byId("details").hidden = Boolean(e.refused);
-  showFailure(e);
+  showWaits(panel.waits || []);
+  showFailure(e, panel.advice);
   showLogs(logs.refused ? [] : logs, e.failure);
-  showFacts(byId("slot-facts"), [["agent", e.agent || lackOfName(e)], ...factsOf(e.machine), ["image", e.image], ["stands in for", e.covers], [e.held ? "was to leave because" : "leaves because", e.briefReason || e.deleteReason || e.leaving],
+  showFacts(byId("slot-facts"), [["agent", e.agent || panel.noAgent], ...factsOf(e.machine), ["image", e.image], ["stands in for", e.covers], [e.held ? "was to leave because" : "leaves because", e.briefReason || e.deleteReason || e.leaving],
     ["not ready for", e.notReadySince && ago(e.notReadySince)], ["last error", e.lastError !== e.failure && e.lastError]]);
   showFacts(byId("slot-details"), [["stage", e.stage], ["rule", e.sentence?.slice(e.summary.length + 2, -1)],
     ["attempt", e.attempt], ["waits for", e.waitingFor]]);
-  const endable = e.attempt && (e.intent === "Active" || e.state === "kept");
-  offer(byId("retire"), "retire", e.node, endable);
-  offer(byId("replace"), "replace", e.node, endable);
-  offer(byId("release"), "release", id, e.state && e.state !== "orphan" && e.leaving !== "undesired" && !poolOf(e.group));
-  offer(byId("end-drain"), "end-drain", e.node, e.state === "draining" || e.held);
+  showButtons(byId("slot-buttons"), panel.buttons);
   drawCells();
 }
 
@@ -136,7 +153,7 @@ byId("search").oninput = () => {
   typing = setTimeout(() => search().catch(lost), 200);
 };
 byId("search").onkeydown = e => {
-  if (e.key === "Enter") search().then(first => { if (first?.node) choose(first.node); }).catch(lost);
+  if (e.key === "Enter") search().then(first => { if (first?.node) choose(first.node, e.target); }).catch(lost);
 };
 byId("legend").onclick = e => {
   const state = e.target.closest("button")?.dataset.state;
@@ -144,21 +161,26 @@ byId("legend").onclick = e => {
   byId("search").value = byId("search").value === state ? "" : state;
   search().catch(lost);
 };
-byId("close").onclick = () => { chosen = null; byId("slot").hidden = true; drawCells(); };
+byId("close").onclick = closePanel;
+document.addEventListener("keydown", e => {
+  if (e.key !== "Escape" || chosen === null || byId("action").open) return;
+  e.preventDefault(); // or it would also empty the search
+  closePanel();
+});
 byId("groups").onclick = e => {
   const node = e.target.index !== undefined ? nameOf(e.target) : e.target.closest("[data-node]")?.dataset.node;
-  if (node) choose(node);
+  if (node) choose(node, e.target.closest("button") || e.target);
 };
 byId("groups").onkeydown = e => {
   const cell = e.target;
   if (cell.index === undefined) return;
   const neighbor = { ArrowLeft: cell.previousSibling, ArrowRight: cell.nextSibling, Home: cell.parentNode.firstChild, End: cell.parentNode.lastChild }[e.key];
   if (neighbor) neighbor.focus();
-  else if (e.key === "Enter" || e.key === " ") choose(nameOf(cell));
+  else if (e.key === "Enter" || e.key === " ") choose(nameOf(cell), cell);
   else return;
   e.preventDefault();
 };
 for (const list of ["attention", "events", "restored", "matches", "forgotten"]) byId(list).onclick = byId(list).onkeydown = e => {
   const li = e.target.closest("li[data-node]");
-  if (li && (e.type === "click" || e.key === "Enter")) choose(li.dataset.node);
+  if (li && !e.target.closest("button") && (e.type === "click" || e.key === "Enter")) choose(li.dataset.node, li);
 };

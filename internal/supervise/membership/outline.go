@@ -31,6 +31,8 @@ type Outline struct {
 	Phases map[provisioning.LogicalNodeID]Phase `json:"-"`
 	// Briefs has the concerns of members that quote a long output, with only the end of that output.
 	Briefs map[provisioning.LogicalNodeID]string `json:"-"`
+	// MayStay has the members whose requested drain members.Retry would take back.
+	MayStay []provisioning.LogicalNodeID `json:"-"`
 	// Warnings has sentences about what does not keep the group from working, such as a slow setup.
 	Warnings []string `json:"-"`
 }
@@ -63,6 +65,7 @@ type Rest struct {
 	Reason     string    `json:"reason"` // follows "because"
 	Until      time.Time `json:"until"`
 	AwaitsNeed bool      `json:"awaitsNeed,omitempty"` // it also lasts until the needed groups are up
+	Machines   int       `json:"-"`                    // that the gang rents afterwards
 }
 
 // Task is the present run of a task. Most of its fields are those of members.Result.
@@ -78,6 +81,8 @@ type Task struct {
 	Ended    bool      `json:"ended,omitempty"` // its machines are gone
 	// IdleUntil is set while they are kept for the next run.
 	IdleUntil time.Time `json:"idleUntil,omitzero"`
+	Uploads   bool      `json:"uploads,omitempty"` // a machine delivers its outputs, and no command runs
+	Reuses    bool      `json:"-"`                 // the next run would get the present machines
 }
 
 // TaskState is the state of a run. Its result is known before its machines are gone.

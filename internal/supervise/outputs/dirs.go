@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"syscall"
 )
 
@@ -94,4 +95,13 @@ func syncDir(open func(string) (*os.File, error), dir string) error {
 		err = nil
 	}
 	return errors.Join(err, file.Close())
+}
+
+// LacksFiles reports whether a directory is missing, or has only empty directories. It returns false if it cannot tell.
+func LacksFiles(dir string) bool {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return errors.Is(err, os.ErrNotExist)
+	}
+	return !slices.ContainsFunc(entries, func(e os.DirEntry) bool { return !e.IsDir() || !LacksFiles(filepath.Join(dir, e.Name())) })
 }

@@ -60,6 +60,9 @@ func (t *Task) Retry() {
 	}
 }
 
+// IsReusable reports whether another run would get the present machines.
+func (t *Task) IsReusable() bool { return t.reusable }
+
 // runAgain begins another run of the version whose run is over. After a failure, it skips the shares that are done and have
 // delivered, and its outputs then go to the same directory.
 func (t *Task) runAgain() {

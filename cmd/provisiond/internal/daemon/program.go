@@ -23,8 +23,9 @@ func groupOf(r *http.Request) provisioning.NodeGroupID {
 }
 
 // deployFiles begins a term with the file in force if the directory of a group has changed. It precedes a retry, which has
-// other uses too, and so has to work on a host without that directory.
-func (s *Service) deployFiles(ctx context.Context, t *leader.Term, group provisioning.NodeGroupID) (*leader.Term, answer) {
+// other uses too, and so has to work on a host without that directory. For a filesPlanRequest it only says what would change.
+func (s *Service) deployFiles(ctx context.Context, t *leader.Term, r request) (*leader.Term, answer) {
+	group := r.group
 	if s.leader.TearsDown() || group == "" {
 		return t, answer{}
 	}
@@ -45,6 +46,10 @@ func (s *Service) deployFiles(ctx context.Context, t *leader.Term, group provisi
 		return t, answer{err: err}
 	}
 	changes := fleet.Describe(s.file, next)
+	if r.kind == filesPlanRequest {
+		next.Close()
+		return t, answer{text: fmt.Sprintf("The directory of %s has changed, so it is deployed first.\n%s", group, changes)}
+	}
 	t, err = s.replace(ctx, t, next, true)
 	return t, reloaded(changes, err)
 }

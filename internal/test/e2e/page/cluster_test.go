@@ -174,6 +174,6 @@ func TestPageShowsACluster(t *testing.T) {
 		"train":  `^train gang Retry now Resting: it rents nothing until 1 Jan.*\(in \d min\), because the provider has too few machines`,
 	})
 	propose(b, "retry", "The task render runs again")
-	b.Text("byId('cancel').click(), groups.get('train').retry.click()")
+	b.Text("byId('cancel').click(), groups.get('train').buttons.firstChild.click()")
 	shows(b, "preview", "The gang train ends its rest")
 }

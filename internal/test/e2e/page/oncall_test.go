@@ -28,12 +28,16 @@ func shows(b *browser.Tab, id, text string) {
 	b.Sees(fmt.Sprintf("byId(%q).checkVisibility() && byId(%[1]q).innerText.includes(%q)", id, text))
 }
 
+// press waits for the button of an action in a part of the page, and clicks it.
+func press(b *browser.Tab, part, action string) {
+	b.T.Helper()
+	b.Sees(fmt.Sprintf("(document.querySelector('%s [data-action=%s]:not([hidden])').click(), true)", part, action))
+}
+
 // propose opens the preview of an action, and waits for a text in it.
 func propose(b *browser.Tab, action, text string) {
 	b.T.Helper()
-	button := fmt.Sprintf("document.querySelector('[data-action=%s]:not([hidden])')", action)
-	b.Sees(button)
-	b.Text(button + ".click()")
+	press(b, "main", action)
 	shows(b, "preview", text)
 }
 
@@ -91,7 +95,7 @@ func TestPageOnCall(t *testing.T) {
 			shows(b, "attention", "2 sold out")
 			shows(b, "forgotten", string(stranger.Lease))
 			find(b, string(busy.Lease), "gpu-0")
-			shows(b, "slot-facts", "gpu-0.test:22")
+			shows(b, "slot-facts", "gpu-0.test")
 			act(b, "retire", string(busy.Lease))
 			shows(b, "attention", "1 draining")
 			shows(b, "slot-facts", "it was retired")

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/chromedp/kb"
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
@@ -140,7 +141,7 @@ func TestPageWithActions(t *testing.T) {
 	_, server := start(t, fake, withActions, group("w", 2))
 	b := browser.Open(t, server.URL)
 	b.Sees(stateIs + "'converged'")
-	b.Sees("byId('pause-all').hidden")
+	require.Equal(t, "Pause", b.Text("byId('buttons').innerText"))
 	act(b, "pause", "no machine")
 	b.Sees(stateIs + "'paused'")
 	act(b, "resume", "no machine")
@@ -214,10 +215,10 @@ func TestPageServesTheKeyboardAndKeepsItsSearch(t *testing.T) {
 	b.Sees(cells(".ready") + " === 40")
 	require.Equal(t, "1", b.Text(cells(`[tabindex="0"]`)))
 	b.Text(`document.querySelector('.cells i[tabindex="0"]').focus()`)
-	for _, key := range []string{"End", "ArrowLeft", "Enter"} {
-		b.Text(fmt.Sprintf("document.activeElement.dispatchEvent(new KeyboardEvent('keydown', {key: %q, bubbles: true}))", key))
-	}
+	b.Press(kb.End)
+	b.Press(kb.ArrowLeft)
 	require.Equal(t, "button w-38: ready", b.Text("document.activeElement.role + ' ' + document.activeElement.title"))
+	b.Press(kb.Enter)
 	shows(b, "slot-name", "w-38")
 
 	find(b, "w-17", "w-17")

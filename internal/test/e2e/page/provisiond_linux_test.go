@@ -63,8 +63,27 @@ type lab struct {
 	tab               *browser.Tab
 }
 
-// openLab uses a host that no other test has, so that nothing takes its ports during a restart.
+// buildProvisiond returns the path of the program.
+func buildProvisiond(t *testing.T) string {
+	binary := filepath.Join(t.TempDir(), "provisiond")
+	out, err := exec.Command("go", "build", "-C", root+"/cmd/provisiond", "-o", binary, ".").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	return binary
+}
+
+// labHost returns an address of the loopback. Each lab takes its own number, so that nothing takes its ports during a restart.
+func labHost(number int) string { return fmt.Sprintf("127.%d.251.%d", os.Getpid()%250+1, number) }
+
+// openLab returns once the head and its workers are up.
 func openLab(t *testing.T, binary, host string) *lab {
+	l := newLab(t, binary, host, headAndWorkers)
+	l.open()
+	l.awaitAgreement(machinesInLab, "0")
+	return l
+}
+
+// newLab writes a file, in which it replaces HOME, PAGE and DIR.
+func newLab(t *testing.T, binary, host, file string) *lab {
 	t.Parallel()
 	l := &lab{T: t, binary: binary, dir: t.TempDir()}
 	var ports [2]net.Listener
@@ -77,20 +96,23 @@ func openLab(t *testing.T, binary, host string) *lab {
 		require.NoError(t, port.Close())
 	}
 	l.page = ports[1].Addr().String()
-	l.put("provisiond.yaml", strings.NewReplacer("HOME", ports[0].Addr().String(), "PAGE", l.page, "DIR", l.dir).Replace(headAndWorkers))
-	t.Cleanup(func() {
+	l.put("provisiond.yaml", strings.NewReplacer("HOME", ports[0].Addr().String(), "PAGE", l.page, "DIR", l.dir).Replace(file))
+	return l
+}
+
+// open starts the service and the browser.
+func (l *lab) open() {
+	l.Cleanup(func() {
 		l.stop()
 		l.run("teardown", "-force", "-yes")
-		if t.Failed() {
-			t.Log(l.read("log"))
+		if l.Failed() {
+			l.Log(l.read("log"))
 		}
 		l.await(func(c *assert.CollectT) { assert.NoError(c, os.RemoveAll(l.dir)) }) // a machine may write as it ends
 	})
 	l.start()
-	l.tab = browser.Open(t, l.url())
+	l.tab = browser.Open(l.T, l.url())
 	l.tab.Sees("data")
-	l.awaitAgreement(machinesInLab, "0")
-	return l
 }
 
 func (l *lab) put(name, text string) {
@@ -220,13 +242,10 @@ func (l *lab) alertsOf(metrics string) []string {
 
 // The names are short, because Chromium has a socket in a directory that is named after the test.
 func TestReportsAgree(t *testing.T) {
-	binary := filepath.Join(t.TempDir(), "provisiond")
-	out, err := exec.Command("go", "build", "-C", root+"/cmd/provisiond", "-o", binary, ".").CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	network := fmt.Sprintf("127.%d.251.", os.Getpid()%250+1)
+	binary := buildProvisiond(t)
 
 	t.Run("outage", func(t *testing.T) {
-		l := openLab(t, binary, network+"2")
+		l := openLab(t, binary, labHost(2))
 		const output = "invalid spec: the controller has stopped"
 		l.put("trouble", output)
 		shows(l.tab, "attention", output)
@@ -245,7 +264,7 @@ func TestReportsAgree(t *testing.T) {
 	})
 
 	t.Run("deploy and head", func(t *testing.T) {
-		l := openLab(t, binary, network+"3")
+		l := openLab(t, binary, labHost(3))
 		l.put("provisiond.yaml", strings.Replace(l.read("provisiond.yaml"), "[sh, -c, 'while", "[/does/not/exist, 'while", 1))
 		l.run("reload")
 		shows(l.tab, "attention", `"provisiond reload worker"`)

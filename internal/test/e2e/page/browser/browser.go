@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
@@ -66,6 +67,20 @@ func (b *Tab) Go(url string) {
 func (b *Tab) Resize(width, height int64) {
 	b.T.Helper()
 	in(b, chromedp.EmulateViewport(width, height))
+}
+
+// Prefer sets the color scheme of the user, which is "light" or "dark".
+func (b *Tab) Prefer(scheme string) {
+	b.T.Helper()
+	features := []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}
+	_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: features})
+	require.NoError(b.T, err)
+}
+
+// Press sends a key of package kb to the element that has the focus, as a keyboard does.
+func (b *Tab) Press(key string) {
+	b.T.Helper()
+	in(b, chromedp.KeyEvent(key))
 }
 
 // in runs an action in the page.
