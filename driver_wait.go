@@ -41,6 +41,9 @@ func (e Explanation) Waits() []Wait {
 	e.addPause(&own)
 	e.addGateWaits(&own)
 	e.addDrainWait(&own)
+	if d := &e.Decision; d.Rule.Name == "keep-machine" {
+		own.add(wait.Inspection, e.keptMachine+" is kept and billed", d.Until)
+	}
 	e.addLossWait(&own)
 	e.addFailure(&own)
 	e.addRuleWait(&own)
@@ -121,15 +124,16 @@ func (e *Explanation) addGateWaits(l *waitList) {
 			l.add(reason, e.closures, noLimit)
 		}
 	case byPace:
-		if e.throttling == "" {
+		if e.throttledBy == nil {
 			l.add(reason, "", noLimit)
 		}
 	default:
 		l.add(reason, "", e.blockedUntil.AsTime())
 	}
-	if e.throttling != "" {
-		l.add(wait.Throttled, e.throttling, noLimit)
+	if e.awaitsTurn {
+		l.add(wait.RateLimited, "", noLimit)
 	}
+	l.add(e.throttledBy, e.throttling, noLimit)
 	if e.Queued {
 		l.add(wait.MaxInFlight, "", noLimit)
 	}
@@ -194,7 +198,7 @@ func (e *Explanation) addFailure(l *waitList) {
 		detail = ""
 	}
 	failedCall := wait.CallFails
-	if tag.GotNoTurn(e.lastErrorTag) {
+	if tag.BlamesOwnLimiter(e.lastErrorTag) {
 		failedCall = wait.RateLimited
 	}
 	boots := e.Stage == StageBootstrapRunning && e.Intent == Active
@@ -256,8 +260,6 @@ func (e *Explanation) addRuleWait(l *waitList) {
 		l.add(wait.Address, e.said(tag.NoAddressYet), e.addressBy.AsTime())
 	case d.Rule.Number == ruleAwaitBootstrap:
 		l.add(wait.Boot, e.said(tag.NoJoinYet), d.Until)
-	case d.Rule.Name == "keep-machine":
-		l.add(wait.Inspection, e.keptMachine+" is kept and billed", d.Until)
 	case d.Rule.Number == ruleAwaitOperation:
 		l.add(wait.Call, "the call to "+e.Pending.Words(), d.Until)
 	case e.waitsForTime():

@@ -10,11 +10,14 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/swactor/provisioning/internal/core/wait"
+	"github.com/swactor/provisioning/internal/test/reached"
+	"github.com/swactor/provisioning/internal/test/verify"
 )
 
 // Once the passes have come to rest, no slot is moving. So each slot is as desired or has a wait. A wait that time ends is gone
 // after its Until, and the remedy of one that a person ends does end it.
 func TestProp_EachSlotHasAWaitThatEnds(t *testing.T) {
+	verify.Checks(t, verify.Target(3000, 100))
 	seen := make(map[string]int)
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawTwinDrivers(t)
@@ -42,7 +45,9 @@ func TestProp_EachSlotHasAWaitThatEnds(t *testing.T) {
 			}
 		}
 	})
-	t.Log(seen)
+	for _, reason := range reached.InTraces {
+		verify.AtLeast(t, "slots that wait for "+reason.Name, seen[reason.Name], 1)
+	}
 }
 
 type slotWait struct {

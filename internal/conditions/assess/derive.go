@@ -303,6 +303,7 @@ func (f *Facts) troubleOf(a Activity) wait.Cause {
 		return wait.Cause{Reason: wait.Store, Detail: f.Err.Error()}
 	case f.Err != nil:
 		return wait.Cause{Reason: wait.NotInForce, Detail: f.Err.Error()}
+	case a.Wait.Reason == wait.Throttled, a.Wait.Reason == wait.RateLimited: // the lists probably fail for the same reason
 	case a.Trouble.Detail == "" && f.ListError != "":
 		return wait.Cause{Reason: reasonOfFailedList(f.ListError), Detail: "the machines cannot be listed: " + f.ListError}
 	}

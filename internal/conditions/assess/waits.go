@@ -33,6 +33,8 @@ func weightOf(r *wait.Reason) int {
 		return waitsForCall
 	case r == wait.Proof: // It is the last step of a boot.
 		return waitsForTime
+	case r == wait.Inspection: // It may last for a day, and its slot does nothing meanwhile.
+		return waitsForOutside
 	}
 	return [...]int{wait.Others: waitsForOthers, wait.Time: waitsForTime, wait.Outside: waitsForOutside, wait.Person: waitsForPerson}[r.EndedBy]
 }
@@ -104,7 +106,7 @@ func (a *Activity) add(e *provisioning.Explanation, told wait.Cause, minReady ti
 		case told.Reason != nil && isToldByTenant(c.Reason):
 			c.Until = told.Until
 		default:
-			a.HoldsDrain = a.HoldsDrain || c.Reason == wait.DrainHeld
+			a.HoldsDrain = a.HoldsDrain || c.Reason == wait.DrainHeld || c.Reason == wait.HasData
 			isHeldBack = isHeldBack || isObstacle(c)
 			a.Wait = worst(a.Wait, c)
 		}

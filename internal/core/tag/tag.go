@@ -42,6 +42,9 @@ const (
 	DataHeldAtZero // likewise, for a group that a count of 0 does not erase
 	DataFlagged    // the machine is marked as having data, and its group is no longer Stateful
 	TenantGone     // the tenant that has begun the hold is no longer configured
+
+	// LimiterStuck is for a last error. It is like NoTurn, but counts as a failure, because the limiter lets no call through at all.
+	LimiterStuck
 )
 
 var names = [...]string{
@@ -49,7 +52,7 @@ var names = [...]string{
 	StoppedInLine: "StoppedInLine", SeemsOffline: "SeemsOffline", PutOff: "PutOff",
 	ListedDead: "ListedDead", ListedAsUnfit: "ListedAsUnfit", BootTimeout: "BootTimeout", Shortage: "Shortage",
 	AwaitsProxies: "AwaitsProxies", DataUnasked: "DataUnasked", DataTenantBusy: "DataTenantBusy", DataRetained: "DataRetained",
-	DataHeldAtZero: "DataHeldAtZero", DataFlagged: "DataFlagged", TenantGone: "TenantGone",
+	DataHeldAtZero: "DataHeldAtZero", DataFlagged: "DataFlagged", TenantGone: "TenantGone", LimiterStuck: "LimiterStuck",
 }
 
 // String returns the name of the tag.
@@ -74,6 +77,9 @@ func Known(t Tag) Tag {
 
 // IsStop reports whether a stop of the service has cut a call off. That is no failure that a person has to know of.
 func IsStop(t Tag) bool { return t == Stopped || t == StoppedInLine }
+
+// BlamesOwnLimiter reports whether a call has failed, or has been put off, at our own rate limiter.
+func BlamesOwnLimiter(t Tag) bool { return GotNoTurn(t) || t == LimiterStuck }
 
 // GotNoTurn reports whether a call never got past our own rate limiter, so that the provider is not to blame.
 func GotNoTurn(t Tag) bool { return t == NoTurn || t == StoppedInLine }

@@ -43,7 +43,7 @@ var (
 		EndedBy: Outside, Stalls: "ProviderRefuses", Remedies: do(action.CheckAccount, action.CheckProvider)})
 	Account = row(Reason{Name: "Account", For: "a list of its provider that has the machines which answer",
 		EndedBy: Outside, Stalls: "ProviderRefuses", Remedies: do(action.CheckAccount)})
-	Throttled = row(Reason{Name: "Throttled", For: "the provider to take its call",
+	Throttled = row(Reason{Name: "Throttled", For: "the provider to stop throttling",
 		EndedBy: Outside, Stalls: "Throttled", Remedies: do(action.CallLess)})
 	Rationed = row(Reason{Name: "Rationed", For: "its turn among the look-ups of new machines",
 		EndedBy: Others, Stalls: "MachinesFail", Remedies: do(action.CheckProvider)})

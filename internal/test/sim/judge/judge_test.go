@@ -144,7 +144,7 @@ func TestProp_EveryKind(t *testing.T) {
 	if playsFixedStories() && *onlyStory == 0 {
 		t.Skip("it runs with -verify, -verify.seed or -stories")
 	}
-	judge(t, everyKind{}, length{full: 300, short: 300})
+	judge(t, everyKind{}, length{full: 300, short: 300}).hasWaits()
 }
 
 // A source has a story for each number.

@@ -6,12 +6,14 @@ package judge
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/swactor/provisioning"
 	conditions "github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/conditions/assess"
 	"github.com/swactor/provisioning/internal/core/wait"
+	"github.com/swactor/provisioning/internal/test/reached"
 )
 
 const (
@@ -22,6 +24,17 @@ const (
 
 // seenWait is counted in verdict.seen, for each minute in which a slot or a group has the wait.
 func seenWait(r *wait.Reason) incident { return incident("wait " + r.Name) }
+
+// hasWaits demands the reasons that no other test has to reach, and reports the others.
+func (s sample) hasWaits() {
+	for _, r := range wait.All() {
+		if slices.Contains(reached.InStories, r) {
+			s.hasCases(oneIn(300), seenWait(r))
+		} else {
+			s.noteCases(seenWait(r))
+		}
+	}
+}
 
 // waitWatch is the part of a process that the judge looks at each minute. It has its own observer, so that the operator of a
 // story reads what it would read anyway.
