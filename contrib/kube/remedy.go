@@ -15,17 +15,65 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/clusters"
 	"github.com/swactor/provisioning/condition"
+	library "github.com/swactor/provisioning/internal/conditions/action"
 	"github.com/swactor/provisioning/members"
 )
 
-// groupActions has the action for each [condition.Remedy.Func] that takes a group.
-var groupActions = map[string]actionKey{
-	"members.Retry":           actionRetry,
-	"members.Restart":         actionRestart,
-	"members.RestartTogether": actionRestartTogether,
-	"members.ConfirmProgram":  actionConfirmProgram,
-	"members.Erase":           actionErase,
-	"Logs.Read":               actionLogs,
+// A translation writes a remedy of a cluster for a user of kubectl.
+type translation func(*syncer, condition.Remedy, clusters.Cluster) remedy
+
+// translations has an entry for each action of the library.
+var translations = map[library.Action]translation{
+	library.Correct:       byEdit,
+	library.Undo:          byEdit,
+	library.RaiseCount:    byEdit,
+	library.RaiseCap:      byEdit,
+	library.RaiseLimit:    byEdit,
+	library.RaiseTimeout:  byEdit,
+	library.AddCapacity:   byEdit,
+	library.SetProgram:    byEdit,
+	library.UseSwitchover: byEdit,
+
+	library.Retry:           byGroupAction(actionRetry),
+	library.Restart:         byGroupAction(actionRestart),
+	library.RestartTogether: byGroupAction(actionRestartTogether),
+	library.Confirm:         byGroupAction(actionConfirmProgram),
+	library.ReadLogs:        byGroupAction(actionLogs),
+	library.Erase:           byErasure,
+
+	library.Drain:         byMachineAction(actionDrain),
+	library.DrainPresumed: byMachineAction(actionDrain),
+	library.RenewGang:     byMachineAction(actionDrain),
+	library.EndInspection: byMachineAction(actionDrain),
+	library.EndDrain:      byMachineAction(actionGiveUp),
+	library.GiveUp:        byMachineAction(actionGiveUp),
+
+	library.Resume:          byResume,
+	library.Claim:           byClaim,
+	library.AdoptRun:        byAdoption,
+	library.Reclaim:         byReclaim,
+	library.RestoreStore:    byRestore,
+	library.RestoreIdentity: byRestore,
+
+	// These need a change of the operator's code.
+	library.UsePhonehome: elsewhere,
+	library.RaiseRate:    elsewhere,
+	library.RaiseMax:     elsewhere,
+	library.AddProbe:     elsewhere,
+
+	library.CheckAccount:   elsewhere,
+	library.CheckProvider:  elsewhere,
+	library.CheckNetwork:   elsewhere,
+	library.CheckJobSystem: elsewhere,
+	library.CallLess:       elsewhere,
+	library.ClearHold:      elsewhere,
+	library.SwitchOn:       elsewhere,
+	library.Reboot:         elsewhere,
+	library.Repair:         elsewhere,
+	library.AskProvider:    elsewhere,
+	library.RepairStore:    elsewhere,
+	library.RepairService:  elsewhere,
+	library.RestoreHome:    elsewhere,
 }
 
 // checkAccount is for a list that lacks the machines of a run.
@@ -47,36 +95,58 @@ func (s *syncer) verdictOf(c clusters.Cluster) *verdict {
 	return v
 }
 
+// translate shows only the text of an action that a later release of the library has added.
 func (s *syncer) translate(r condition.Remedy, c clusters.Cluster) remedy {
-	key, takesGroup := groupActions[r.Func]
-	if key == actionErase && c.Condition.Group == "" { // The machines belong to no group that could be erased.
-		return s.actionRemedy("give those machines up, which erases their disks", actionGiveUp, machinesWithoutQuorum(c))
+	if translate, has := translations[library.Action(r.Action)]; has {
+		return translate(s, r, c)
 	}
-	if takesGroup {
-		return s.actionRemedy(r.Text, key, groupAtFault(key, c))
-	}
-	switch r.Func {
-	case "Manager.Apply":
-		return s.editRemedy(r.Text)
-	case "Manager.Claim":
-		return s.actionRemedy(r.Text, actionClaim, s.storeUID())
-	case "Controller.Resume":
-		return s.actionRemedy(resumeText(r, c), actionResume, s.storeUID())
-	case "Controller.Retire":
-		return s.actionRemedy(r.Text, actionDrain, machinesAtFault(r, c))
-	case "Controller.Lost":
-		return s.actionRemedy(r.Text, actionGiveUp, machinesAtFault(r, c))
-	case "Manager.Adopt":
-		return s.actionRemedy("delete the new cluster with its data, and adopt the forgotten run", actionAdopt, s.firstForgottenRun())
-	case "provisioning.Reclaim":
-		return s.actionRemedy(r.Text, actionReclaim, s.firstForgottenRun())
-	}
-	if r.Action == "RestoreStore" || r.Action == "RestoreIdentity" {
-		return s.fleets.restoreRemedy(r.Text + ", if you have a backup of it")
-	}
-	return remedy{text: r.Text}
+	return elsewhere(s, r, c)
 }
 
+func elsewhere(_ *syncer, r condition.Remedy, _ clusters.Cluster) remedy { return remedy{text: r.Text} }
+
+func byEdit(s *syncer, r condition.Remedy, _ clusters.Cluster) remedy { return s.editRemedy(r.Text) }
+
+func byGroupAction(key actionKey) translation {
+	return func(s *syncer, r condition.Remedy, c clusters.Cluster) remedy {
+		return s.actionRemedy(r.Text, key, groupAtFault(key, c))
+	}
+}
+
+func byMachineAction(key actionKey) translation {
+	return func(s *syncer, r condition.Remedy, c clusters.Cluster) remedy {
+		return s.actionRemedy(r.Text, key, machinesAtFault(r, c))
+	}
+}
+
+func byErasure(s *syncer, r condition.Remedy, c clusters.Cluster) remedy {
+	if c.Condition.Group == "" { // The machines belong to no group that could be erased.
+		return s.actionRemedy("give those machines up, which erases their disks", actionGiveUp, machinesWithoutQuorum(c))
+	}
+	return byGroupAction(actionErase)(s, r, c)
+}
+
+func byResume(s *syncer, r condition.Remedy, c clusters.Cluster) remedy {
+	return s.actionRemedy(resumeText(r, c), actionResume, s.storeUID())
+}
+
+func byClaim(s *syncer, r condition.Remedy, _ clusters.Cluster) remedy {
+	return s.actionRemedy(r.Text, actionClaim, s.storeUID())
+}
+
+func byAdoption(s *syncer, _ condition.Remedy, _ clusters.Cluster) remedy {
+	return s.actionRemedy("delete the new cluster with its data, and adopt the forgotten run", actionAdopt, s.firstForgottenRun())
+}
+
+func byReclaim(s *syncer, r condition.Remedy, _ clusters.Cluster) remedy {
+	return s.actionRemedy(r.Text, actionReclaim, s.firstForgottenRun())
+}
+
+func byRestore(s *syncer, r condition.Remedy, _ clusters.Cluster) remedy {
+	return s.fleets.restoreRemedy(r.Text + ", if you have a backup of it")
+}
+
+// resumeText warns of what a resume does to a cluster that has paused itself.
 func resumeText(r condition.Remedy, c clusters.Cluster) string {
 	if c.Condition.Reason != condition.StoreOutdated {
 		return r.Text
@@ -142,7 +212,7 @@ func machinesAtFault(r condition.Remedy, c clusters.Cluster) string {
 		keys = billedIn(c.Controller, c.Condition.Group)
 	}
 	switch slot := c.Condition.Node; {
-	case len(keys) == 0, r.Action == "RenewGang":
+	case len(keys) == 0, r.Action == string(library.RenewGang):
 	case slot != "":
 		keys = slices.DeleteFunc(keys, func(key provisioning.ExternalKey) bool { return key.Node != slot })
 	default:

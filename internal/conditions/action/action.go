@@ -21,6 +21,7 @@ const (
 	SetProgram    Action = "SetProgram"
 	UseSwitchover Action = "UseSwitchover"
 	UsePhonehome  Action = "UsePhonehome"
+	AddProbe      Action = "AddProbe"
 )
 
 // The actions that the service carries out on request.
@@ -58,9 +59,10 @@ const (
 	RestoreIdentity Action = "RestoreIdentity"
 )
 
-// The last resorts, which erase data.
+// The last resorts, which erase data or kill work.
 const (
-	Reclaim Action = "Reclaim"
-	GiveUp  Action = "GiveUp"
-	Erase   Action = "Erase"
+	EndDrain Action = "EndDrain"
+	Reclaim  Action = "Reclaim"
+	GiveUp   Action = "GiveUp"
+	Erase    Action = "Erase"
 )

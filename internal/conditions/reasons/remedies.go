@@ -3,6 +3,7 @@
 package reasons
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/swactor/provisioning/condition"
@@ -28,6 +29,9 @@ func For(actions ...action.Action) (all []condition.Remedy) {
 	}
 	return all
 }
+
+// All returns the remedy of each action, in the order of their names.
+func All() []condition.Remedy { return For(slices.Sorted(maps.Keys(byAction))...) }
 
 // The remedies that lose nothing.
 var (
@@ -64,6 +68,7 @@ var (
 	RestoreIdentity = define(action.RestoreIdentity, remedy{Text: "put back the identity.pem with which the machines were rented"})
 	RaiseRate       = define(action.RaiseRate, remedy{Text: "let the service make more calls, in its rate limiter or its limit of operations in flight"})
 	RaiseMax        = define(action.RaiseMax, remedy{Text: "raise the maximum of the group"})
+	AddProbe        = define(action.AddProbe, remedy{Text: "give the group a probe, which tells a worker with a job from a stuck one"})
 	EndInspection   = define(action.EndInspection, remedy{Text: "drain the kept machine once you have looked at it", Func: "Controller.Retire"})
 	CheckProvider   = define(action.CheckProvider, remedy{Text: "check whether the provider is down, and whether this service can reach it"})
 	CheckJobSystem  = define(action.CheckJobSystem, remedy{Text: "check whether the job system is down, and the credentials for it"})
@@ -98,9 +103,10 @@ func WrittenFor(reader wording.Reader, all []condition.Remedy) []condition.Remed
 
 // The last resorts.
 var (
-	Reclaim = define(action.Reclaim, remedy{Text: "reclaim the forgotten run, which erases its disks", Func: "provisioning.Reclaim", Erases: true})
-	GiveUp  = define(action.GiveUp, remedy{Text: "give the machine up, which erases its disk", Func: "Controller.Lost", Erases: true})
-	Erase   = define(action.Erase, remedy{Text: "set the count to 0 and erase the group, with its data", Func: "members.Erase", Erases: true})
+	EndDrain = define(action.EndDrain, remedy{Text: "end the drain at once, which kills the work on that machine", Func: "Controller.Lost", Erases: true})
+	Reclaim  = define(action.Reclaim, remedy{Text: "reclaim the forgotten run, which erases its disks", Func: "provisioning.Reclaim", Erases: true})
+	GiveUp   = define(action.GiveUp, remedy{Text: "give the machine up, which erases its disk", Func: "Controller.Lost", Erases: true})
+	Erase    = define(action.Erase, remedy{Text: "set the count to 0 and erase the group, with its data", Func: "members.Erase", Erases: true})
 )
 
 // remedies has a last resort only where a disk is itself in the way, and the other remedies may be impossible.
