@@ -113,3 +113,17 @@ func TestSlotsListsEverySlot(t *testing.T) {
 		require.Equal(t, get[map[string]any](f, "/slot.json?id=w-3"), all[3])
 	})
 }
+
+func TestARequestDuringAReloadWaitsUntilTheNextControllerRuns(t *testing.T) {
+	withService(t, func(t *testing.T, s *service) {
+		s.stop()
+		c, err := provisioning.NewController(provisioning.ControllerConfig{Backend: s.backend, Store: &s.store, Shape: s.Shape()})
+		require.NoError(t, err)
+		s.Controller = c
+		s.Show(c)
+		time.AfterFunc(time.Second, func() { c.Run(t.Context()) }) // Close ends it
+		got := read(t, s)
+		require.Empty(t, got.Attention)
+		require.Equal(t, 2, got.Status.Ready)
+	})
+}

@@ -111,6 +111,14 @@ func offerGroupsAndSlots(ctx context.Context, in *invocation) offer {
 	return o
 }
 
+func offerSlotNames(ctx context.Context, in *invocation) (o offer) {
+	slots, _ := peek[[]slotView](ctx, in, "/page/slots.json")
+	for _, s := range slots {
+		o.add(s.Node, s.kind())
+	}
+	return o
+}
+
 func offerSlotsAndAgents(ctx context.Context, in *invocation) (o offer) {
 	slots, _ := peek[[]slotView](ctx, in, "/page/slots.json")
 	for _, s := range slots {

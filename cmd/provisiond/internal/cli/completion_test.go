@@ -39,7 +39,7 @@ func answer(t *testing.T, line string) string {
 
 func TestCompletionWithoutAService(t *testing.T) {
 	enterSite(t)
-	const commands = "init check run status logs hosts wait plan reload restart retry drain pause resume cancel erase teardown " +
+	const commands = "init check run status logs hosts wait plan reload restart retry drain switch-on pause resume cancel erase teardown " +
 		"backup schema version help completion"
 	for line, want := range map[string]string{
 		"":                      commands,
