@@ -29,12 +29,14 @@ type ailments struct {
 	unfit         map[provisioning.ExternalKey]group.Fitness // at the last step
 	announced     map[provisioning.ExternalKey]bool          // it has an event for its failure, and none yet for its recovery
 	ailmentEvents []core.CommandEvent
+	downtime      downtime
 }
 
 // keepEvents lets the events outlast a reload.
 func (ai *ailments) keepEvents(was *ailments) {
 	ai.announced = maps.Clone(was.announced)
 	ai.ailmentEvents = slices.Clone(was.ailmentEvents)
+	ai.downtime = was.downtime
 }
 
 // Events implements [core.Supervisor].
@@ -99,6 +101,7 @@ func hasUnnoticedSilence(m *machine.Machine, now clock.Instant, wall time.Time) 
 
 // reviewAilments follows each look. It records the failures and recoveries since the last one, and tells the watchers.
 func (ai *ailments) reviewAilments() {
+	ai.reviewDowntime()
 	unfit := make(map[provisioning.ExternalKey]group.Fitness)
 	for _, m := range ai.Machines {
 		fitness := ai.fitnessOf(m)

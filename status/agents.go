@@ -3,15 +3,11 @@
 package status
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/core"
 )
-
-// briefAbsence is how long an agent may be offline before that needs attention. It may just be starting again.
-const briefAbsence = time.Minute
 
 // offlineAgents says for how long each has been offline.
 type offlineAgents = map[provisioning.ExternalKey]time.Duration
@@ -34,31 +30,6 @@ func (l workload) offlineIn(group provisioning.NodeGroupID) offlineAgents {
 func (l workload) isOffline(e *provisioning.Explanation) bool {
 	_, is := l.offlineIn(e.Group)[l.keyOf(e)]
 	return is
-}
-
-// offlineConcerns has a line for each group with agents that stay offline.
-func (l workload) offlineConcerns(slots []provisioning.Explanation) (all []concern) {
-	for group := range byGroup(slots) {
-		agents, c := l.offlineIn(group[0].Group), concern{Urgency: 1}
-		for i := 0; i < len(group) && len(agents) > 0; i++ {
-			if agents[l.keyOf(&group[i])] < briefAbsence {
-				continue
-			}
-			if c.Slots++; c.Slots == 1 {
-				c.Node = group[i].Node
-			}
-		}
-		switch c.Slots {
-		case 0:
-			continue
-		case 1:
-			c.Text = fmt.Sprintf("The agent of %s is offline", c.Node)
-		default:
-			c.Text = fmt.Sprintf("%d agents of %s are offline, such as that of %s", c.Slots, group[0].Group, c.Node)
-		}
-		all = append(all, c)
-	}
-	return all[:min(len(all), maxQueues)]
 }
 
 // whyReleased returns the reason of a scaler for a slot that drains, or "" if it has none beyond the size of its group.

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/conditions/notices"
 )
 
 func (f *fleet) attention() string {
@@ -75,16 +76,11 @@ func TestALongSentenceHasItsWholeRuleOrNone(t *testing.T) {
 		e, text := f.Slots()[1], ""
 		for length := range maxText {
 			e.Failures, e.LastError = 1, strings.Repeat("x", length)
-			all := concernsOf(f.Status(), provisioning.ClusterExplanation{Rules: []provisioning.Explanation{e}}, nil, f.Shape())
+			all := notices.Choose(&notices.Facts{Status: f.Status(), Cluster: provisioning.ClusterExplanation{Rules: []provisioning.Explanation{e}},
+				StateOf: func(*provisioning.Explanation) string { return "draining" }}).Lines
 			text = all[len(all)-1].Text
 			require.Equal(t, strings.Count(text, "["), strings.Count(text, "]"), text)
 		}
 		require.Contains(t, text, "…")
 	})
-}
-
-func TestAResumedTeardownIsNoFault(t *testing.T) {
-	s := provisioning.Status{Running: true, TearingDown: true, NotInForce: provisioning.ErrTeardown}
-	require.Equal(t, []concern{{Text: "This process continues a teardown, so it rents nothing"}},
-		concernsOf(s, provisioning.ClusterExplanation{}, nil, provisioning.ClusterShape{}))
 }

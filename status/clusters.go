@@ -110,7 +110,9 @@ func (l *clusterList) pageOf(name string) (*Page, error) {
 		p.memory.name = name
 		p.ShowConditions(func() conditions {
 			_, groups, _ := l.all.Inspect(name) // the next request gets the error
-			return groups
+			all := conditions{"": l.all.Conditions()[name]}
+			maps.Copy(all, groups)
+			return all
 		})
 		l.pages[name] = p
 	}

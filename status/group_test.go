@@ -41,10 +41,3 @@ func TestALargeGroupHasAMajorityButNoNames(t *testing.T) {
 		require.Len(t, groups["a"].Members, 1)
 	})
 }
-
-func TestAMachineThatGoesBeforeItWasReadyIsNoTrouble(t *testing.T) {
-	e := provisioning.Explanation{Intent: provisioning.Deleting, Leaving: "undesired", LastError: "it has not joined yet"}
-	require.Zero(t, urgencyOf(&e))
-	e.Failures = 1 // of its destroy
-	require.Equal(t, 1, urgencyOf(&e))
-}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/conditions/notices"
 )
 
 // maxListed is the length of the longest list of machines in an answer.
@@ -141,7 +142,7 @@ func slotViewOf(e *provisioning.Explanation, nodes nodeSource, load workload) sl
 	}
 	line := entryOf(e, nodes, load.of(e))
 	v := slotView{explanation: *e, State: line.State, Summary: line.remark.sentenceOf(e), Machine: line.Machine,
-		Failure: failureOf(e), CrashLoop: crashLoop(e, nodes), work: line.work}
+		Failure: failureOf(e), CrashLoop: notices.CrashLoop(e, nodes), work: line.work}
 	v.BriefSummary = withoutFailure(v.Summary, v.Failure)
 	v.BriefReason = withoutFailure(e.DeleteReason, v.Failure)
 	return v

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/conditions/notices"
 )
 
 func (f *fleet) setCap(amount float64) {
@@ -74,5 +75,18 @@ func TestPreviewWarnsOfSlotsThatTheCapLeavesEmpty(t *testing.T) {
 		require.Contains(t, get[preview](f, "/preview.json?action=roll-back&id=w").Warning, "at most 3 of the 4")
 		f.do("roll-back", "id=w")
 		require.Equal(t, 3, f.fake.LiveTotal())
+	})
+}
+
+func TestACapBelowTheSpendNeedsAttention(t *testing.T) {
+	withFleet(t, func(t *testing.T, f *fleet) {
+		f.update(func(g *provisioning.NodeGroupSpec) { g.Capacity.Alternatives = offers("small") })
+		f.setCap(1)
+		require.Equal(t, badge{"converged", 0}, f.badge())
+		f.setCap(0.75)
+		require.Equal(t, badge{"needs attention", 1}, f.badge())
+		line := get[struct{ Attention []notices.Line }](f, "/status.json").Attention[0]
+		require.Contains(t, line.Text, "above the spending cap of 0.75")
+		require.Equal(t, "RaiseCap", line.Remedies[0].Action)
 	})
 }

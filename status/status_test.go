@@ -15,6 +15,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/conditions/notices"
 	"github.com/swactor/provisioning/internal/test/verify"
 )
 
@@ -94,6 +95,21 @@ type answer struct {
 	Slots     []cells
 	History   []point
 	Events    []event
+}
+
+// concern is an entry of its field attention.
+type concern struct {
+	Urgency, Slots       int
+	Node                 provisioning.LogicalNodeID
+	Text, State, Summary string
+	Since                time.Time
+	SinceMoved           bool
+}
+
+// badge is its field badge.
+type badge struct {
+	Text    string
+	Urgency int
 }
 
 func read(t *testing.T, h http.Handler) (a answer) {
@@ -250,7 +266,7 @@ func TestHealth(t *testing.T) {
 		require.NoError(t, c.WaitConverged(t.Context(), 1))
 		requireHealth("ok")
 		require.NoError(t, c.Pause(t.Context()))
-		time.Sleep(maxOverdue)
+		time.Sleep(time.Minute)
 		requireHealth("ok")
 		time.Sleep(time.Second)
 		requireHealth("the event hook blocks every pass")
@@ -261,8 +277,8 @@ func TestHealth(t *testing.T) {
 		requireHealth("the service does not run")
 	})
 	now := time.Now()
-	require.EqualError(t, health(provisioning.Status{Running: true, Overdue: 2 * time.Minute}), "a pass is overdue")
-	require.NoError(t, health(provisioning.Status{Running: true, Now: now, RequeueAt: now.Add(-time.Hour)}))
+	require.EqualError(t, notices.Health(provisioning.Status{Running: true, Overdue: 2 * time.Minute}), "a pass is overdue")
+	require.NoError(t, notices.Health(provisioning.Status{Running: true, Now: now, RequeueAt: now.Add(-time.Hour)}))
 }
 
 // An update of 10,000 slots is small even if neighbors differ and many have failed.

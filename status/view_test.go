@@ -49,24 +49,6 @@ func TestAttention(t *testing.T) {
 		time.Sleep(time.Second)
 		require.Equal(t, 2, read(t, h).Attention[0].Urgency)
 	})
-	status := provisioning.Status{Running: true, NotInForce: errors.New("wrong"), SeemLost: 1, Strangers: 2, PauseReason: "reasons",
-		Driver: provisioning.DriverStats{StoreSince: time.Now(), StoreError: "disk full"}, Groups: []provisioning.GroupStatus{{Group: "w", Halted: 3, HaltReason: "bad image"}}}
-	all := concernsOf(status, provisioning.ClusterExplanation{StillRunning: []provisioning.RunningCall{{Kind: provisioning.CreateLease, Node: "w-1"}}}, nil, provisioning.ClusterShape{})
-	require.Equal(t, []concern{
-		{Urgency: 2, Text: "The shape that the process was started with is not in force: wrong"},
-		{Urgency: 2, Text: "The store fails, so no machine is rented, replaced or given back: disk full"},
-		{Urgency: 2, Text: "The cluster is paused, because reasons"},
-		{Urgency: 2, Text: "The rollout of w is halted. The last failure: bad image"},
-		{Urgency: 1, Text: "Slots whose machine seems lost: 1"},
-		{Urgency: 1, Text: "Machines of this run that no slot remembers: 2"},
-		{Urgency: 1, Text: "Calls that outlived their deadline: 1. The first is the call to create the machine of w-1"},
-	}, all)
-
-	now := time.Now()
-	status = provisioning.Status{Running: true, Now: now, Driver: provisioning.DriverStats{StoreSince: now}}
-	require.Empty(t, concernsOf(status, provisioning.ClusterExplanation{}, nil, provisioning.ClusterShape{}), "a commit runs")
-	status.Now = now.Add(time.Minute)
-	require.Contains(t, concernsOf(status, provisioning.ClusterExplanation{}, nil, provisioning.ClusterShape{})[0].Text, "The store does not answer")
 }
 
 // A cluster that is too large for the page is still counted and explained.

@@ -145,7 +145,7 @@ func TestOldestWaitingJobNeedsAttention(t *testing.T) {
 			require.Equal(t, c.urgency, first.Urgency)
 			require.WithinDuration(t, arrived, first.Since, 0)
 
-			elapse(longWait)
+			elapse(30 * time.Minute)
 			require.Equal(t, "needs attention", get[struct{ Badge badge }](f, "/status.json").Badge.Text)
 		})
 	}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	"github.com/swactor/provisioning/cmd/provisiond/internal/remedies"
 )
 
 // awaitRed waits until "status -check" fails and says something, and returns what it prints.
@@ -46,12 +45,12 @@ func TestAQuorumThatTheFileLacksGoesOnServing(t *testing.T) {
 	assert.Contains(t, plan, "db: the file lacks this quorum, so its machines keep running with their data")
 	assert.Contains(t, plan, "No machine that exists now is replaced")
 	assert.NotRegexp(t, "ERASES|db leaves", plan)
-	s.awaitRed("The group db is missing")
+	s.awaitRed("db was removed")
 	s.run("reload") // now the last two files lack it
 	s.kill()
 	assert.Regexp(t, "(?s)db: .*ERASES THE DATA.*Type its name", s.refuses("teardown"))
 	s.start()
-	s.awaitRed("The group db is missing")
+	s.awaitRed("db was removed")
 	s.touch("crash-1")
 	s.await("a member starts again", func() bool { return len(s.lines("starts")) == 4 })
 	assert.Equal(t, "1 the-token", s.lines("starts")[3])
@@ -72,7 +71,7 @@ func TestAQuorumThatTheFileLacksGoesOnServing(t *testing.T) {
 	s.kill() // a start is no different from a reload
 	s.writeGroups("  {}")
 	s.start()
-	s.awaitRed("The group db is missing")
+	s.awaitRed("db was removed")
 	assert.Contains(t, s.log(), "lacks the quorum db, so its machines stay")
 	s.run("drain", "-force", "db-2")
 	s.await("one machine is given up", func() bool { return len(s.machines()) == 2 })
@@ -101,12 +100,12 @@ func TestASingleDatabaseWaitsForAPerson(t *testing.T) {
 	assert.Regexp(t, "^! .*db-0", lines[1])
 	assert.NotContains(t, lines[1], "drain -force", "the harmless remedy comes first")
 	if strings.Contains(s.run("status", "-json"), `"Recovering"`) { // on a slow computer, the minute may be over
-		assert.NotContains(t, lines, "> db: "+remedies.GiveUp(""))
+		assert.NotContains(t, strings.Join(lines, "\n"), "> db: provisiond drain -force")
 	}
 	assert.Empty(t, s.hosts("db"))
 	if !testing.Short() { // the quorum gets a minute
 		s.exits(1, "wait")
-		s.awaitRed("> db: " + remedies.GiveUp(""))
+		s.awaitRed("> db: provisiond drain -force SLOT gives a machine up")
 	}
 	s.remove("trouble")
 	s.awaitStatus(": converged")

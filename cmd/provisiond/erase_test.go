@@ -8,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	"github.com/swactor/provisioning/cmd/provisiond/internal/remedies"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/statedir"
 )
 
@@ -34,7 +33,7 @@ func TestOnlyEraseEndsAQuorum(t *testing.T) {
 	assert.Contains(t, s.refuses("check", "-strict"), "provisiond erase db")
 	assert.NotContains(t, s.run("plan", "-json"), `"erases": true`)
 	assert.Contains(t, s.run("reload"), "a count of 0 erases no quorum")
-	s.awaitRed(remedies.Erase("db"))
+	s.awaitRed("provisiond erase db destroys its machines")
 	s.exits(1, "wait")
 	assert.Regexp(t, "(?s)ERASES THE DATA of db.*db-0.*nothing is erased", s.refuses("erase", "db"))
 	assert.Equal(t, hosts, s.awaitHosts("db", 1))

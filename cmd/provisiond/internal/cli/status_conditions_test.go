@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/swactor/provisioning/internal/conditions/notices"
 )
 
 func TestStatusPrintsTheStatesOfTheServiceAsTheyAre(t *testing.T) {
@@ -28,7 +29,7 @@ func TestStatusPrintsTheStatesOfTheServiceAsTheyAre(t *testing.T) {
 	assert.Regexp(t, `web-70 .*its command has exited with status 1\n`, out)
 	assert.NotContains(t, out, "drain -force")
 
-	cluster.Attention = append(cluster.Attention, concernView{Group: "web", Urgency: red})
+	cluster.Attention = append(cluster.Attention, notices.Line{Group: "web", Urgency: notices.Red})
 	assert.NotContains(t, printed(t, &cluster, slots, false), "drain -force", "only a condition offers that")
 }
 

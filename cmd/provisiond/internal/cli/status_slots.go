@@ -27,7 +27,7 @@ type slotView struct {
 	Node, Agent, Activity, Power, State, Summary, Failure string
 	Leaving                                               provisioning.LeaveReason
 	Group                                                 provisioning.NodeGroupID
-	Machine                                               struct{ ID, Address, RentedFor string }
+	Machine                                               struct{ ID, Address string }
 	CrashLoop                                             int
 	Held, Stateful                                        bool
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -17,6 +16,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/cmd/provisiond/internal/progress"
 	"github.com/swactor/provisioning/fakebackend"
+	"github.com/swactor/provisioning/internal/conditions/notices"
 	"github.com/swactor/provisioning/pool"
 	"github.com/swactor/provisioning/status"
 )
@@ -60,9 +60,9 @@ ci-999  i-999    10.0.0.1:2222  -      -     no disk
 }
 
 func TestStatusMarksOnlyWhatColorsTheBadge(t *testing.T) {
-	cluster := &statusView{Attention: []concernView{
-		{Urgency: red, Text: "The cluster is paused"},
-		{Urgency: amber, State: "failed", Slots: 3, Text: "w-0: waiting 2s more to restart [R3 await-restart]"},
+	cluster := &statusView{Attention: []notices.Line{
+		{Urgency: notices.Red, Text: "The cluster is paused"},
+		{Urgency: notices.Amber, State: "failed", Slots: 3, Text: "w-0: waiting 2s more to restart [R3 await-restart]"},
 		{Text: "A job waits in ci"},
 		{State: "booting", Slots: 1, Text: "w-4: waiting for the bootstrap [R15 await-bootstrap]"},
 	}}
@@ -77,52 +77,14 @@ func TestStatusDoesNotGuessWhichMachinesAreIdle(t *testing.T) {
 	assert.Regexp(t, `\nci-0( +-){3} +\? *\ndb-0( +-){4}`, out)
 }
 
-func TestStatusNamesTheCommandsAndKeysThatHelp(t *testing.T) {
-	served, err := json.Marshal(map[string]any{
-		"status":     provisioning.Status{Groups: []provisioning.GroupStatus{{Group: "bad", Halted: 1, Kept: 1}, {Group: "dear", Capped: true}, {Group: "well"}}},
-		"conditions": json.RawMessage(`{"bad": {"reason": "RolloutHalted", "group": "bad"}}`),
-		"pools": []pool.Stats{{Group: "full", Reason: pool.WaitMax}, {Group: "well", Reason: pool.WaitBooting},
-			{Group: "cut", Reason: pool.WaitFailing, SystemFailing: true, Detail: "the token has expired"}},
-	})
-	require.NoError(t, err)
-	var cluster statusView
-	require.NoError(t, json.Unmarshal(served, &cluster))
-	var out bytes.Buffer
-	require.NoError(t, printStatus(&out, &cluster, nil, false))
-	assert.Contains(t, out.String(), `billed.
-> bad: correct the file and reload it, raise rollout.haltAfter, or run provisiond retry bad
-> bad: provisiond drain SLOT gives a kept machine back early
-> dear: maxSpendPerHour sets the spending cap
-> full: jobs.max sets the group's maximum
-
-`)
-}
-
-func TestStatusNamesTheKeyForABootThatTimesOut(t *testing.T) {
-	cluster := new(statusView)
-	cluster.Status.Groups = []provisioning.GroupStatus{{Group: "db"}}
-	slots := []slotView{{Node: "db-0", Group: "db", State: "booting", Failure: "the bootstrap did not finish in time"}}
-	assert.Contains(t, printed(t, cluster, slots, false), "\n> db: bootTimeout sets")
-	slots[0].State = "ready"
-	assert.NotContains(t, printed(t, cluster, slots, false), "bootTimeout")
-}
-
-func TestStatusAdvisesAProbeForAQueueThatHidesItsJobs(t *testing.T) {
-	var cluster statusView
-	require.NoError(t, json.Unmarshal([]byte(`{"pools": [{"group": "w", "reason": "max"}], "scalers": {"w": {"needsProbe": true}}}`), &cluster))
-	out := printed(t, &cluster, nil, false)
-	assert.Contains(t, out, "\n> w: add jobs.probe")
-	assert.NotContains(t, out, "jobs.max")
-}
-
 func TestAFailedTaskHidesNoOtherFaultFromACheck(t *testing.T) {
-	cluster := &statusView{Attention: []concernView{{Urgency: red, Group: "job", Text: "The task job has failed"}}, tasks: make(taskList, 1)}
-	cluster.Badge.Text, cluster.Badge.Urgency = "needs attention", red
+	cluster := &statusView{Attention: []notices.Line{{Urgency: notices.Red, Group: "job", Text: "The task job has failed"}}, tasks: make(taskList, 1)}
+	cluster.Badge.Text, cluster.Badge.Urgency = "needs attention", notices.Red
 	task := &cluster.tasks[0]
 	task.Group, task.State, task.Result.Failure = "job", progress.Failed, "it has exited"
 	assert.EqualError(t, cluster.check(), "somebody has to act: the task job has failed")
 
-	cluster.Attention = append(cluster.Attention, concernView{Urgency: red, Group: "db", Text: "The quorum db has no majority. Their disks stay"})
+	cluster.Attention = append(cluster.Attention, notices.Line{Urgency: notices.Red, Group: "db", Text: "The quorum db has no majority. Their disks stay"})
 	assert.EqualError(t, cluster.check(), "somebody has to act: needs attention. The quorum db has no majority\nsomebody has to act: the task job has failed")
 }
 

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -43,6 +42,18 @@ func (s *Service) groupConditions() map[provisioning.NodeGroupID]condition.Condi
 	return nil
 }
 
+// pageConditions also has that of the whole cluster, under the key "".
+func (s *Service) pageConditions() map[provisioning.NodeGroupID]condition.Condition {
+	t := s.leader.Term()
+	if t == nil {
+		return nil
+	}
+	report := s.assess(t)
+	all := report.Conditions()
+	all[""] = report.Whole.Condition
+	return all
+}
+
 // stuckGroups has the reason of each group that is stalled or blocked.
 type stuckGroups map[provisioning.NodeGroupID]condition.Reason
 
@@ -56,8 +67,7 @@ func (was stuckGroups) logChanges(logger *slog.Logger, all map[provisioning.Node
 			now[id] = was[id]
 		case c.State == condition.Stalled, c.State == condition.Blocked:
 			if now[id] = c.Reason; c.Reason != was[id] {
-				logger.Warn("a group is "+string(c.State), "group", id, "reason", c.Reason, "detail", c.Message,
-					"remedy", strings.Join(remedies.For(c), ", or else "))
+				logger.Warn("a group is "+string(c.State), "group", id, "reason", c.Reason, "detail", c.Message, "remedy", remedies.For(c))
 			}
 		case was[id] != "":
 			logger.Info("a group is "+string(c.State)+" again", "group", id, "reason", c.Reason)

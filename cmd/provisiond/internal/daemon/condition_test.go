@@ -9,6 +9,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
+	"github.com/swactor/provisioning/internal/conditions/reasons"
 )
 
 func TestTheLogSaysOnceThatAGroupIsStuck(t *testing.T) {
@@ -31,7 +32,7 @@ func TestTheLogSaysOnceThatAGroupIsStuck(t *testing.T) {
 	} {
 		var out strings.Builder
 		logged = logged.logChanges(slog.New(slog.NewTextHandler(&out, nil)),
-			map[provisioning.NodeGroupID]condition.Condition{"web": {State: step.state, Reason: step.reason, Group: "web", Message: "why"}})
+			map[provisioning.NodeGroupID]condition.Condition{"web": {State: step.state, Reason: step.reason, Group: "web", Message: "why", Remedies: reasons.Remedies(step.reason)}})
 		assert.Regexp(t, step.want, out.String(), "step %d", i)
 	}
 }

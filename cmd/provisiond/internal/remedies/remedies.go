@@ -19,10 +19,6 @@ const (
 	Kept  = "provisiond drain SLOT gives a kept machine back early"
 	// SlowBoot is for a boot that has timed out.
 	SlowBoot = "bootTimeout sets how long a new machine may take to get ready"
-	// Probe is for a queue that does not get shorter beside workers whose jobs nothing shows.
-	Probe = "add jobs.probe, such as \"pgrep -x ffmpeg\", which tells a worker with a job from a stuck one"
-	// RenewGang is for a gang whose ranks all keep failing.
-	RenewGang = "provisiond drain SLOT, for each of its slots, gives the gang new machines"
 	// Shortage is for a halt that ends by itself.
 	Shortage = "the group goes back to the spec that has worked, and provisiond status says when the new one is tried again"
 	// NewCredentials is for a teardown, during which no reload reads them again.
@@ -31,27 +27,9 @@ const (
 	EndDrain = "provisiond drain -force SLOT ends a drain at once, which kills the work on that machine"
 )
 
-// GiveUp follows a line that has the harmless remedies. slot is empty if that line is about a whole quorum.
-func GiveUp(slot string) string {
-	if slot == "" {
-		return "if nothing else helps, provisiond drain -force SLOT gives a machine up, which erases its disk"
-	}
-	return fmt.Sprintf("provisiond drain -force %s gives that machine up, which erases its disk", slot)
-}
-
 // Halt is for a rollout that has halted.
 func Halt(group provisioning.NodeGroupID) string {
 	return fmt.Sprintf("correct the file and reload it, raise rollout.haltAfter, or run provisiond retry %s", group)
-}
-
-// Failing is for a group whose new machines fail.
-func Failing(group provisioning.NodeGroupID) string {
-	return fmt.Sprintf("provisiond logs %s shows the last lines of its machines; after a repair, provisiond reload tries again at once", group)
-}
-
-// FailedTask is for a task that has failed.
-func FailedTask(group provisioning.NodeGroupID) string {
-	return fmt.Sprintf("provisiond logs %s shows its output; correct the file and reload it, or run provisiond retry %[1]s", group)
 }
 
 // ForEvent returns what the operator can do about an event, or "". group is the status of the group of the event.
@@ -75,14 +53,4 @@ func ForEvent(e provisioning.Event, group provisioning.GroupStatus) string {
 		return SlowBoot
 	}
 	return ""
-}
-
-// Erase is for a group whose machines are kept only for their data.
-func Erase(group provisioning.NodeGroupID) string {
-	return fmt.Sprintf("provisiond erase %s destroys its machines, with their data", group)
-}
-
-// TakeBack is for a drain whose turn cannot come.
-func TakeBack(group provisioning.NodeGroupID) string {
-	return fmt.Sprintf("provisiond retry %s takes the drain back", group)
 }

@@ -81,7 +81,7 @@ func TestAnOrphanStaysAlthoughTheShapeLacksItsGroup(t *testing.T) {
 		w.Groups, w.Config.Shape.Groups = []members.Group{{ID: "app"}}, specs[1:]
 		w.loseStore()
 		w.Pass(70 * minute)
-		w.expectAdvice("give each of them up")
+		w.expectAdvice("destroy them with their disks")
 		w.Groups, w.Config.Shape.Groups = groups, specs
 		w.Restart()
 		w.Pass(15 * minute)

@@ -2,11 +2,10 @@
 //
 // That happens if a zone is sold out when a slot rents. The slot then takes another zone, and nothing moves it back.
 
-package status
+package notices
 
 import (
 	"cmp"
-	"fmt"
 	"strings"
 
 	"github.com/swactor/provisioning"
@@ -21,27 +20,27 @@ type place struct {
 	region, name string
 }
 
-func placeOf(m machine) place {
-	if m.Zone != "" {
-		return place{m.Provider, m.Region, "the zone " + m.Zone}
+func placeOf(provider provisioning.ProviderKind, region, zone, alternative string) place {
+	if zone != "" {
+		return place{provider, region, "the zone " + zone}
 	}
-	return place{m.Provider, m.Region, "the alternative " + m.Alternative}
+	return place{provider, region, "the alternative " + alternative}
 }
 
-// spreadConcerns leaves out a quorum while a rollout or a repair changes its members.
-func spreadConcerns(slots []provisioning.Explanation, shape provisioning.ClusterShape, nodes nodeSource) (all []concern) {
-	for group := range byGroup(slots) {
+// spreadLines leaves out a quorum while a rollout or a repair changes its members.
+func (f *Facts) spreadLines() (all []Line) {
+	for group := range ByGroup(f.Slots) {
 		if !group[0].Stateful || len(group) < smallestSpread {
 			continue
 		}
-		spec := shape.Group(group[0].Group)
+		spec := f.Shape.Group(group[0].Group)
 		if spec == nil || !spreadsOverPlaces(spec) || len(group) != spec.Count-len(spec.Except) {
 			continue
 		}
-		if where, names := majorityOf(group, nodes); names != nil {
-			all = append(all, concern{Urgency: 1, Text: cut(fmt.Sprintf("The quorum %s has its majority in %s (%s), so it would not survive an outage there. "+
+		if where, names := majorityOf(group, f.Nodes); names != nil {
+			all = append(all, lineOf(Amber, group[0].Group, "The quorum %s has its majority in %s (%s), so it would not survive an outage there. "+
 				"Replace one of these members once another alternative has machines; it takes three to spread a quorum",
-				group[0].Group, where.name, strings.Join(names, ", ")))})
+				group[0].Group, where.name, strings.Join(names, ", ")))
 		}
 	}
 	return all
@@ -52,23 +51,23 @@ func spreadConcerns(slots []provisioning.Explanation, shape provisioning.Cluster
 func spreadsOverPlaces(spec *provisioning.NodeGroupSpec) bool {
 	places := make(map[place]bool)
 	for _, a := range spec.Capacity.Alternatives {
-		places[placeOf(machine{Provider: cmp.Or(a.Provider, spec.Provider), Alternative: a.Name,
-			Region: cmp.Or(a.Shape.Region, spec.Shape.Region), Zone: cmp.Or(a.Shape.Zone, spec.Shape.Zone)})] = true
+		places[placeOf(cmp.Or(a.Provider, spec.Provider), cmp.Or(a.Shape.Region, spec.Shape.Region), cmp.Or(a.Shape.Zone, spec.Shape.Zone), a.Name)] = true
 	}
 	return spec.Capacity.Spread && len(places) > 1
 }
 
 // majorityOf returns the place that has more than half of the members, and their slots. It returns no slots if there is no
 // such place, or if a member is not ready.
-func majorityOf(group []provisioning.Explanation, nodes nodeSource) (where place, names []string) {
+func majorityOf(group []provisioning.Explanation, nodes Nodes) (where place, names []string) {
 	byPlace := make(map[place][]string)
 	for i := range group {
 		e := &group[i]
-		m := entryOf(e, nodes, work{}).Machine
-		if stateOf(e) != ready || m.Alternative == "" {
+		n, exists := nodes.Node(e.Node)
+		r := &n.Record
+		if !exists || n.Attempt != e.Attempt || !IsCalm(e) || e.Leaving == "outdated" || r.Alternative == "" {
 			return place{}, nil
 		}
-		p := placeOf(m)
+		p := placeOf(r.Spec.Provider, r.Spec.Shape.Region, r.Spec.Shape.Zone, r.Alternative)
 		if byPlace[p] = append(byPlace[p], string(e.Node)); 2*len(byPlace[p]) > len(group) {
 			where, names = p, byPlace[p]
 		}
