@@ -87,7 +87,7 @@ var (
 	refuser     = regexp.MustCompile(`^(New\w*|[vV]alidated?)$`)
 	configError = regexp.MustCompile(`^Err(Invalid)?Config$`)
 	// writesSentences has the packages whose texts may begin with a capital letter. Elsewhere, "Resume destroys them" names a method.
-	writesSentences = regexp.MustCompile(`^(status|cmd/provisiond/internal/(cli|daemon|fleet|leader|reclaim|tryout)|contrib/(otel|prometheus))$`)
+	writesSentences = regexp.MustCompile(`^(status|internal/conditions/notices|cmd/provisiond/internal/(cli|daemon|fleet|leader|reclaim|tryout)|contrib/(otel|prometheus))$`)
 	// textsIn finds the texts of the files that are not Go, with one of two groups.
 	textsIn = map[string]*regexp.Regexp{
 		".js":   regexp.MustCompile("\"([^\"\n]*)\"|`([^`\n]*)`"),
