@@ -32,7 +32,7 @@ func TestOnlyOutagesAreRed(t *testing.T) {
 	for range 6 {
 		l.run("reload")
 	}
-	require.Empty(t, l.tab.Text(`watches = false, reds.join()`))
+	require.Empty(t, l.tab.Text(`(watches = false, reds.join())`))
 
 	l.put("trouble", "the port is closed")
 	shows(l.tab, "attention", "the port is closed")
