@@ -30,6 +30,7 @@ const remedyButtons = {
   Drain: { label: "Retire", route: "retire", target: "node" },
   DrainPresumed: { label: "Retire", route: "retire", target: "node" },
   EndInspection: { label: "Retire", route: "retire", target: "node" },
+  EndDrain: { label: "End the drain", route: "end-drain", target: "node" },
   GiveUp: { label: "Give up", route: "end-drain", target: "node", force: true },
 };
 
