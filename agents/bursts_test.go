@@ -45,6 +45,7 @@ func TestCrashedAgentsGoWithRunInBursts(t *testing.T) {
 		w.fail(errDown, "drain")
 		log := burst()
 		require.Contains(w.t, log, doubt)
+		require.Regexp(w.t, "msg=DrainWaits .*waits_for=.*"+doubt, log)
 		require.Contains(w.t, log, errDown.Error(), "the last report ends the doubt, so the job system is asked")
 
 		w.fail(nil, "drain")

@@ -27,6 +27,7 @@ func (me *memos) loadMemoOf(c *provisioning.Controller) (m group.Memo) {
 			return group.Memo{WasUp: true}
 		}
 	}
+	m.Rent.Rest.Migrate()
 	return m
 }
 

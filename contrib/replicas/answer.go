@@ -1,8 +1,8 @@
 package replicas
 
 import (
+	"cmp"
 	"errors"
-	"fmt"
 	"strings"
 
 	"github.com/swactor/provisioning"
@@ -12,6 +12,30 @@ import (
 type answer struct {
 	Text   string                    `json:"text,omitempty"`
 	Faults []provisioning.ShapeFault `json:"faults,omitempty"`
+
+	// Is names the sentinel that the error wraps, or is noSentinel. It is empty in the answers of earlier releases.
+	Is string `json:"is,omitempty"`
+}
+
+const noSentinel = "other"
+
+// sentinels has the errors that a caller can test an answer for. An answer names the first that it wraps. The names are stored.
+var sentinels = []struct {
+	name string
+	err  error
+}{
+	{"teardown", provisioning.ErrTeardown},
+	{"run-changed", provisioning.ErrRunChanged},
+	{"generation-regressed", provisioning.ErrGenerationRegressed},
+	{"generation-reused", provisioning.ErrGenerationReused},
+	{"guard", provisioning.ErrGuard},
+	{"unknown-slot", provisioning.ErrUnknownSlot},
+	{"unknown-group", provisioning.ErrUnknownGroup},
+	{"forgotten-machines", provisioning.ErrForgottenMachines},
+	{"store", provisioning.ErrStore},
+	{"unknown-run", ErrUnknownRun},
+	{"version", ErrVersion},
+	{"invalid-shape", provisioning.ErrInvalidShape},
 }
 
 // The limits of an answer, which must fit into etcd. An error may quote the whole request.
@@ -42,6 +66,7 @@ func newAnswer(err error) *answer {
 	}
 	if err != nil {
 		a.Text = shorten(strings.Replace(err.Error(), provisioning.ErrTeardown.Error(), storedTeardown, 1), maxAnswerText)
+		a.Is = nameOfSentinel(func(sentinel error) bool { return errors.Is(err, sentinel) })
 	}
 	return a
 }
@@ -55,13 +80,35 @@ func (a *answer) err() error {
 		return &provisioning.ShapeError{Faults: a.Faults}
 	}
 	text := strings.Replace(a.Text, storedTeardown, provisioning.ErrTeardown.Error(), 1)
-	for _, sentinel := range []error{
-		provisioning.ErrTeardown, provisioning.ErrRunChanged, provisioning.ErrGenerationRegressed, provisioning.ErrGenerationReused,
-		provisioning.ErrGuard, provisioning.ErrUnknownSlot, provisioning.ErrUnknownGroup, provisioning.ErrForgottenMachines, provisioning.ErrStore, ErrUnknownRun,
-		ErrVersion, provisioning.ErrInvalidShape} {
-		if before, after, ok := strings.Cut(text, sentinel.Error()); ok {
-			return fmt.Errorf("%s%w%s", before, sentinel, after)
+	name := cmp.Or(a.Is, sentinelOfOldAnswer(text))
+	for _, sentinel := range sentinels {
+		if sentinel.name == name {
+			return answeredError{text, sentinel.err}
 		}
 	}
 	return errors.New(text)
 }
+
+// nameOfSentinel returns the name of the first sentinel that matches.
+func nameOfSentinel(matches func(error) bool) string {
+	for _, sentinel := range sentinels {
+		if matches(sentinel.err) {
+			return sentinel.name
+		}
+	}
+	return noSentinel
+}
+
+// sentinelOfOldAnswer is for a leader of an earlier release, which answers only with the text.
+func sentinelOfOldAnswer(text string) string {
+	return nameOfSentinel(func(sentinel error) bool { return strings.Contains(text, sentinel.Error()) })
+}
+
+// An answeredError has the text of the leader's error, and wraps the same sentinel.
+type answeredError struct {
+	text     string
+	sentinel error
+}
+
+func (e answeredError) Error() string { return e.text }
+func (e answeredError) Unwrap() error { return e.sentinel }

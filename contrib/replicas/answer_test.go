@@ -3,6 +3,7 @@ package replicas
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -21,12 +22,24 @@ func TestAnswer(t *testing.T) {
 		{provisioning.ErrTeardown, provisioning.ErrTeardown},
 		{errors.New("other"), nil},
 	} {
-		got := newAnswer(c.given).err()
-		require.EqualError(t, got, c.given.Error())
-		if c.wraps != nil {
-			require.ErrorIs(t, got, c.wraps)
+		old := *newAnswer(c.given)
+		old.Is = "" // as an earlier release answers
+		for _, got := range []error{newAnswer(c.given).err(), old.err()} {
+			require.EqualError(t, got, c.given.Error())
+			if c.wraps != nil {
+				require.ErrorIs(t, got, c.wraps)
+			}
 		}
 	}
+}
+
+func TestAnAnswerWrapsWhatTheErrorWrapsWhateverItSays(t *testing.T) {
+	quoting := newAnswer(fmt.Errorf("%w: the last update has said: %v", provisioning.ErrGuard, provisioning.ErrTeardown)).err()
+	require.ErrorIs(t, quoting, provisioning.ErrGuard)
+	require.NotErrorIs(t, quoting, provisioning.ErrTeardown)
+
+	long := strings.Repeat("x", maxAnswerText)
+	require.ErrorIs(t, newAnswer(fmt.Errorf("%s: %w: %[1]s", long, provisioning.ErrStore)).err(), provisioning.ErrStore)
 }
 
 // During a deploy, the replica that asks may be of an earlier release than the one that answers.

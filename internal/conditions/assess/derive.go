@@ -305,7 +305,7 @@ func (f *Facts) troubleOf(a Activity) wait.Cause {
 		return wait.Cause{Reason: wait.NotInForce, Detail: f.Err.Error()}
 	case a.Wait.Reason == wait.Throttled, a.Wait.Reason == wait.RateLimited: // the lists probably fail for the same reason
 	case a.Trouble.Detail == "" && f.ListError != "":
-		return wait.Cause{Reason: reasonOfFailedList(f.ListError), Detail: "the machines cannot be listed: " + f.ListError}
+		return wait.Cause{Reason: reasonOfFailedList(f.ListErrorTag), Detail: "the machines cannot be listed: " + f.ListError}
 	}
 	return a.Trouble
 }

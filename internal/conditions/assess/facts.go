@@ -10,6 +10,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/core/seam"
+	"github.com/swactor/provisioning/internal/core/tag"
 	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/internal/supervise/membership"
 )
@@ -54,8 +55,9 @@ type Facts struct {
 	Status provisioning.Status // zero without a controller
 	Groups []Group             // one for each Want
 	// Activity is that of all slots, including orphans.
-	Activity  Activity
-	ListError string
+	Activity     Activity
+	ListError    string
+	ListErrorTag tag.Tag
 }
 
 // Group is one look at a group.

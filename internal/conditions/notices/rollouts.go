@@ -9,7 +9,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/conditions/reasons"
 	"github.com/swactor/provisioning/internal/conditions/wording"
-	"github.com/swactor/provisioning/internal/core/lifecycle"
+	"github.com/swactor/provisioning/internal/core/tag"
 	"github.com/swactor/provisioning/internal/core/wait"
 )
 
@@ -25,7 +25,7 @@ func (f *Facts) rolloutLines() (all []Line) {
 		if g.Halted == 0 && g.HaltReason != "" { // the successor of a failed machine may be ready, and no better
 			all = append(all, lineOf(Amber, g.Group, "New machines of %s have failed, which counts towards a halt of its rollout. The last failure: %s", g.Group, g.HaltReason))
 		}
-		if lifecycle.TellsOfBootTimeout(g.HaltReason) {
+		if g.HaltTag == tag.BootTimeout {
 			all = append(all, lineOf(InProgress, g.Group, "The last new machine of %s has run out of time for its boot", g.Group).offering(reasons.RaiseTimeout))
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/conditions/reasons"
-	"github.com/swactor/provisioning/internal/core/lifecycle"
+	"github.com/swactor/provisioning/internal/core/tag"
 	"github.com/swactor/provisioning/internal/core/wait"
 )
 
@@ -113,7 +113,7 @@ func (f *Facts) remediesOfSlot(e *explanation, trouble *wait.Reason) (all []cond
 	}
 	_, isKept := waitFor(e, wait.Inspection)
 	offer(isKept, reasons.EndInspection)
-	offer(!e.Ready && lifecycle.TellsOfBootTimeout(e.LastFailure()), reasons.RaiseTimeout)
+	offer(!e.Ready && e.LastFailureTag() == tag.BootTimeout, reasons.RaiseTimeout)
 	return all
 }
 

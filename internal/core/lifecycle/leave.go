@@ -4,7 +4,6 @@ package lifecycle
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -163,12 +162,6 @@ func (n *Node) MachineFailed() bool {
 
 // HasFailed reports whether the attempt has failed. A node that a rollout replaces has not, for example.
 func (n *Node) HasFailed() bool { return !n.Failure.At.IsZero() }
-
-// TellsOfBootTimeout reports whether the text of a failure says that a boot has reached its BootstrapTimeout. The record has
-// no cause of its own for that, so use the answer only to choose advice.
-func TellsOfBootTimeout(failure string) bool {
-	return strings.Contains(failure, "the bootstrap did not finish in time")
-}
 
 // IsMissing reports whether the provider's last list lacks a machine with data. A machine that is switched off is still listed.
 // While its drain is held, the record has only the first such list, and Unlisted comes after the SettleTime.

@@ -63,6 +63,7 @@ type Supply struct {
 	Billed   bool   // some machine is billed, even if it leaves
 	Vacant   bool   // a slot has no machine, for any reason
 	Refusal  string // why a slot is refused a machine, or ""
+	BadSpec  bool   // that is because the provider does not accept the spec
 	Unnamed  bool   // the provider has named no cause for any refusal
 	Market   bool   // it is only that spot machines are sold out, which changes by the minute
 
@@ -185,16 +186,21 @@ func (r *Renter) countDuds(s Supply) {
 	r.machines = s.Machines
 }
 
-// WhyGiveBack says why the try has failed, or returns "". The more is known about the reason, the sooner that is.
-func (r *Renter) WhyGiveBack(s Supply) string {
+// hasBeenRefusedTooLong reports whether the refusal of a slot ends the try.
+func (r *Renter) hasBeenRefusedTooLong(s Supply) bool {
 	limit := RefusalTime
 	if s.Unnamed {
 		limit = RejectionTime
 	}
+	return s.Refusal != "" && r.refused.HasRun(limit, s.Now)
+}
+
+// WhyGiveBack says why the try has failed, or returns "". The more is known about the reason, the sooner that is.
+func (r *Renter) WhyGiveBack(s Supply) string {
 	switch {
 	case s.Count == 0, s.Paused:
 		// There is nothing to give back, or the count has to stay.
-	case s.Refusal != "" && r.refused.HasRun(limit, s.Now):
+	case r.hasBeenRefusedTooLong(s):
 		return s.Refusal
 	case s.Activity != Idles:
 		// The remaining reasons apply only to a gang that is known to idle.

@@ -84,6 +84,7 @@ func (r *Renter) GaveBack(s Supply, why string) {
 	}
 	isFirst := r.Backoff == 0 // Read this before Backoff grows.
 	r.Rest = group.Rest{Why: why, Since: s.Wall, Length: RestTime, AwaitsNeed: stalled && s.LacksNeed}
+	r.Rest.BadSpec = s.BadSpec && r.hasBeenRefusedTooLong(s)
 	if !isFree {
 		r.Backoff = nextBackoff(r.Backoff, s)
 		r.Rest.Length = max(r.Backoff, r.payback(s))

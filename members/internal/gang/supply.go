@@ -25,7 +25,7 @@ func (g *Gang) EndRest() { g.Renter.Wake() }
 
 func (g *Gang) EndRestSoon() { g.isAskedToWake = true }
 
-func (g *Gang) RestsForBadSpec() bool { return g.Memo.Rent.Rest.Why == refusalTexts[lifecycle.BadSpec] }
+func (g *Gang) RestsForBadSpec() bool { return g.Memo.Rent.Rest.BadSpec }
 
 // ChooseCount returns the count that the renter chooses, and whether it has to be set. If the caller sets it to 0 although the
 // gang wants machines, it has to call r.BeginRest afterwards.
@@ -123,6 +123,7 @@ func (g *Gang) readSupply(now clock.Instant, wall time.Time) Supply {
 	switch {
 	case named != lifecycle.NoRefusal:
 		s.Refusal = refusalTexts[named]
+		s.BadSpec = named == lifecycle.BadSpec
 		s.Market = hasSpot && named == lifecycle.SoldOut
 	// Slots also wait while another one probes their alternative. Its create may just be slow, and after failed boots
 	// the alternative opens only once that machine is ready.

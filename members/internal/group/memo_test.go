@@ -25,3 +25,12 @@ func TestAMemoStoresNoFieldThatIsUnset(t *testing.T) {
 		assert.JSONEq(t, `{}`, string(text))
 	}
 }
+
+func TestTheRestOfAnEarlierReleaseKnowsItsBadSpec(t *testing.T) {
+	for why, isBadSpec := range map[string]bool{"the provider does not accept its spec": true, "a quota is reached": false} {
+		var rest group.Rest
+		require.NoError(t, json.Unmarshal([]byte(`{"why":"`+why+`","length":300000000000}`), &rest))
+		rest.Migrate()
+		assert.Equal(t, isBadSpec, rest.BadSpec, why)
+	}
+}

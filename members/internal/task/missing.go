@@ -4,6 +4,7 @@
 package task
 
 import (
+	"encoding/json"
 	"fmt"
 	"math/big"
 	"slices"
@@ -26,10 +27,31 @@ type Gaps []gap
 type gap struct {
 	Text  string  `json:"text"`
 	Slots SlotSet `json:"slots"`
+	// IsSilence says that their machines have only stopped reporting, so the gap closes if they report again.
+	IsSilence bool `json:"silence,omitzero"`
+}
+
+// UnmarshalJSON also reads the gap of an earlier release, which has only the words of a silence.
+func (g *gap) UnmarshalJSON(text []byte) error {
+	type plain gap
+	err := json.Unmarshal(text, (*plain)(g))
+	g.IsSilence = g.IsSilence || g.Text == "its machine stopped reporting before it had delivered"
+	return err
 }
 
 // With returns the gaps after another delivery of a slot. text is empty if that has lacked nothing.
-func (all Gaps) With(index int, text string) (next Gaps) {
+func (all Gaps) With(index int, text string) Gaps { return all.with(index, text, false) }
+
+// withSilence returns the gaps after the machine of a slot has fallen silent with outputs that it has not delivered.
+func (all Gaps) withSilence(index int) Gaps {
+	return all.with(index, "its machine stopped reporting before it had delivered", true)
+}
+
+func (all Gaps) hasSilence(index int) bool {
+	return slices.ContainsFunc(all, func(g gap) bool { return g.IsSilence && g.Slots.Has(index) })
+}
+
+func (all Gaps) with(index int, text string, isSilence bool) (next Gaps) {
 	if len(text) > maxGapText {
 		text = strings.ToValidUTF8(text[:maxGapText], "") + "... (the log of the service has the rest)"
 	}
@@ -44,13 +66,13 @@ func (all Gaps) With(index int, text string) (next Gaps) {
 	}
 	hasText := func(g gap) bool { return g.Text == text }
 	if len(next) >= maxGaps && !slices.ContainsFunc(next, hasText) {
-		text = "see the log of the service"
+		text, isSilence = "see the log of the service", false
 	}
 	if i := slices.IndexFunc(next, hasText); i >= 0 {
 		next[i].Slots = next[i].Slots.With(index, true)
 		return next
 	}
-	return append(next, gap{text, SlotSet{}.With(index, true)})
+	return append(next, gap{text, SlotSet{}.With(index, true), isSilence})
 }
 
 // Of returns the text of a slot, or "".

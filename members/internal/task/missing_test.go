@@ -23,3 +23,16 @@ func TestGapsStayShortAndForgetNoSlot(t *testing.T) {
 	}
 	require.Equal(t, "job-4999 (see the log of the service)", all.Describe("job"))
 }
+
+func TestASilenceOutlastsARestartAndAnUpgrade(t *testing.T) {
+	written, err := json.Marshal(Gaps{}.withSilence(0).With(1, "a link is left out"))
+	require.NoError(t, err)
+	const released = `[{"text":"its machine stopped reporting before it had delivered","slots":"AQ=="},{"text":"a link is left out","slots":"Ag=="}]`
+	for _, text := range []string{string(written), released} {
+		var read Gaps
+		require.NoError(t, json.Unmarshal([]byte(text), &read))
+		require.True(t, read.hasSilence(0), text)
+		require.False(t, read.hasSilence(1), text)
+		require.NotEmpty(t, read.Of(1))
+	}
+}

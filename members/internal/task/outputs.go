@@ -94,7 +94,6 @@ func (t *Task) awaitsEnd() bool {
 // noteUndelivered records in the memo which machines have fallen silent with outputs. The next delivery of the slot takes
 // that back.
 func (t *Task) noteUndelivered() {
-	const gap = "its machine stopped reporting before it had delivered"
 	if !t.HasOutputs() || !t.Run.OverAt.IsZero() {
 		return
 	}
@@ -104,10 +103,10 @@ func (t *Task) noteUndelivered() {
 		if isSilentWithFiles && t.isOfRun(m) {
 			t.Run.Untaken = t.Run.Untaken.With(m.Index, true)
 		}
-		switch noted := t.Run.Missing.Of(m.Index); {
-		case noted == "" && hasUnsent && !m.Reports(t.Now):
-			t.Run.Missing = t.Run.Missing.With(m.Index, gap)
-		case noted == gap && hasUnsent && m.Reports(t.Now):
+		switch {
+		case t.Run.Missing.Of(m.Index) == "" && hasUnsent && !m.Reports(t.Now):
+			t.Run.Missing = t.Run.Missing.withSilence(m.Index)
+		case t.Run.Missing.hasSilence(m.Index) && hasUnsent && m.Reports(t.Now):
 			t.Run.Missing = t.Run.Missing.With(m.Index, "")
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"fmt"
 
 	"github.com/swactor/provisioning"
-	"github.com/swactor/provisioning/internal/core/lifecycle"
+	"github.com/swactor/provisioning/internal/core/tag"
 )
 
 // The remedies that name no group.
@@ -49,7 +49,7 @@ func ForEvent(e provisioning.Event, group provisioning.GroupStatus) string {
 	case provisioning.EventKept:
 		return Kept
 	}
-	if lifecycle.TellsOfBootTimeout(e.Reason) {
+	if e.Tag == tag.BootTimeout {
 		return SlowBoot
 	}
 	return ""

@@ -17,7 +17,7 @@ var conditionBugs = map[string]judgedBug{
 		"groups that their remedies do not make ready"},
 	"TestTheRemediesOfABlockedQuorumCostNoDisk/a_deploy_comes_just_as": {
 		bug{"a retry takes no drain back", "members/drains.go",
-			"if m.Leave.Requested && awaitsTurn {", "if false && m.Leave.Requested && awaitsTurn {"},
+			"if dr.mayStay(m) {", "if false && dr.mayStay(m) {"},
 		"groups that their remedies do not make ready"},
 	"TestAGroupThatCannotAdvanceStalls/a_head_is_lost": {
 		bug{"a drain that waits for its provider is progress", "internal/conditions/assess/observer.go",
