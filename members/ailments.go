@@ -30,6 +30,7 @@ type ailments struct {
 	announced     map[provisioning.ExternalKey]bool          // it has an event for its failure, and none yet for its recovery
 	ailmentEvents []core.CommandEvent
 	downtime      downtime
+	lastIsExcuse  bool // the last of those events is one of announceExcuse
 }
 
 // keepEvents lets the events outlast a reload.
@@ -133,6 +134,16 @@ func (ai *ailments) announceExit(m *machine.Machine) {
 	}
 }
 
+// announceExcuse follows the withdrawal of a suspicion against a machine whose command still fails. The controller reports only
+// that the suspicion has ended, which would read as a recovery.
+func (ai *ailments) announceExcuse(m *machine.Machine) {
+	text := fmt.Sprintf("%s is still down, but no longer counts as lost, because a new machine may do no better", m.Key.Node)
+	if ai.addEvent(core.CommandEvent{At: ai.Wall, Text: text, IsFailure: true, Node: m.Key.Node}, true) {
+		ai.log().Warn("the command of a machine is still down, but the machine no longer counts as lost, because a new one may do no better",
+			"node", m.Key.Node, "attempt", m.Key.Attempt, "run", m.Key.Run)
+	}
+}
+
 func (ai *ailments) announceFailure(m *machine.Machine, text string) {
 	if ai.announced == nil {
 		ai.announced = make(map[provisioning.ExternalKey]bool)
@@ -141,17 +152,24 @@ func (ai *ailments) announceFailure(m *machine.Machine, text string) {
 	ai.addAilmentEvent(m, text, true)
 }
 
-// addAilmentEvent counts like events within a minute in one line, because all machines of a large group may fail together.
 func (ai *ailments) addAilmentEvent(m *machine.Machine, text string, isFailure bool) {
+	ai.addEvent(core.CommandEvent{At: ai.Wall, Text: text, IsFailure: isFailure, Node: m.Key.Node}, false)
+}
+
+// addEvent counts like events within a minute in one line, because all machines of a large group may fail together. It reports
+// whether the event has got a line of its own.
+func (ai *ailments) addEvent(e core.CommandEvent, isExcuse bool) bool {
 	if count := len(ai.ailmentEvents); count > 0 {
 		last := &ai.ailmentEvents[count-1]
-		if last.IsFailure == isFailure && ai.Wall.Sub(last.At) < time.Minute {
+		if isAlike := last.IsFailure == e.IsFailure && ai.lastIsExcuse == isExcuse; isAlike && e.At.Sub(last.At) < time.Minute {
 			last.Repeats++
-			return
+			return false
 		}
 	}
 	if len(ai.ailmentEvents) == maxAilmentEvents {
 		ai.ailmentEvents = slices.Delete(ai.ailmentEvents, 0, 1)
 	}
-	ai.ailmentEvents = append(ai.ailmentEvents, core.CommandEvent{At: ai.Wall, Text: text, IsFailure: isFailure, Node: m.Key.Node})
+	ai.ailmentEvents = append(ai.ailmentEvents, e)
+	ai.lastIsExcuse = isExcuse
+	return true
 }

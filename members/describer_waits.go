@@ -67,5 +67,5 @@ func (ds *describer) waitOfProgram() wait.Cause {
 	if !ds.AwaitsProgram() || len(ds.Machines) == 0 {
 		return wait.Cause{}
 	}
-	return group.Because(wait.Program, "its new program has yet to be stored")
+	return group.Because(wait.Fetch, "its new program has yet to be stored")
 }

@@ -53,11 +53,11 @@ func (dr *drains) DrainNode(ctx context.Context, req provisioning.DrainNodeReque
 	}
 	dr.keeper.mu.Lock()
 	defer dr.keeper.mu.Unlock()
-	return dr.answer(req.Key, hold)
+	return dr.answerDrain(req.Key, hold)
 }
 
-// answer returns the error of a hold, or nil for the zero Cause. It notes the cause for the condition of the group.
-func (dr *drains) answer(key provisioning.ExternalKey, hold wait.Cause) error {
+// answerDrain returns the error of a hold, or nil for the zero Cause. It notes the cause for the condition of the group.
+func (dr *drains) answerDrain(key provisioning.ExternalKey, hold wait.Cause) error {
 	if m := dr.ByKey[key]; m != nil {
 		m.Departure.HeldFor = hold
 	}

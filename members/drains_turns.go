@@ -72,7 +72,7 @@ func (dr *drains) LastWord(ctx context.Context, key provisioning.ExternalKey) er
 	dr.keeper.mu.Lock()
 	defer dr.keeper.mu.Unlock()
 	if m := dr.ByKey[key]; m != nil {
-		return dr.answer(key, group.Because(wait.OtherMembers, dr.Kind.Turns().Advance(m)))
+		return dr.answerDrain(key, group.Because(wait.OtherMembers, dr.Kind.Turns().Advance(m)))
 	}
 	return nil
 }

@@ -90,6 +90,8 @@ func (ru *runs) outlineTask(r Result) *membership.Task {
 		o.State = membership.TaskSucceeded
 	case ru.task.Runs() && slices.ContainsFunc(ru.Machines, func(m *machine.Machine) bool { return m.Command.Runs() }):
 		o.State = membership.TaskRuns
+	case slices.ContainsFunc(ru.Machines, func(m *machine.Machine) bool { return m.Report.Delivers() }): // the last step of a try
+		o.State = membership.TaskRuns
 	}
 	return o
 }

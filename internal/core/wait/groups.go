@@ -14,8 +14,6 @@ var (
 		EndedBy: Others, Stalls: "MembersWait", Remedies: do(action.ReadLogs)})
 	Proxies = row(Reason{Name: "Proxies", For: "its proxies to stop using it",
 		EndedBy: Time, Stalls: "DrainHeld", Remedies: do(action.ReadLogs)})
-	Majority = row(Reason{Name: "Majority", For: "a majority of its members to work",
-		EndedBy: Outside, Stalls: "MembersWait", Remedies: do(action.Repair, action.RestartTogether)})
 )
 
 // The reasons for which a keeper waits for a machine.
@@ -35,10 +33,6 @@ var (
 	Handover = row(Reason{Name: "Handover", For: "its leave command to succeed",
 		EndedBy: Outside, Stalls: "DrainHeld", Remedies: do(action.ReadLogs, action.Repair)})
 )
-
-// Program is the reason for which a deploy has not begun.
-var Program = row(Reason{Name: "Program", For: "the store to have its program",
-	EndedBy: Outside, Stalls: "StoreFails", Remedies: do(action.RepairStore)})
 
 // The pauses between the tries of a task or a gang.
 var (
@@ -61,6 +55,8 @@ var (
 var (
 	AtMaximum = row(Reason{Name: "AtMaximum", For: "a job to end, because the group is at its maximum",
 		EndedBy: Others, Stalls: "AtMaximum", Remedies: do(action.RaiseMax)})
+	AtCap = row(Reason{Name: "AtCap", For: "a job to end, because another machine would exceed the spending cap",
+		EndedBy: Others, Stalls: "SpendingCap", Remedies: do(action.RaiseCap)})
 	Yields = row(Reason{Name: "Yields", For: "the jobs of another group, which need its room",
 		EndedBy: Others, Stalls: "NoCapacity", Remedies: do(action.RaiseCap, action.AddCapacity)})
 	JobSystem = row(Reason{Name: "JobSystem", For: "the job system to work", IsFailure: true,

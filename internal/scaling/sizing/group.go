@@ -129,6 +129,7 @@ type Group struct {
 	rests       bool      // new machines fail, and the next try is not due
 
 	refusedBy provisioning.ProviderKind // the provider of the refusal
+	sample    int                       // see someUnrented
 }
 
 // New returns a group without slots.

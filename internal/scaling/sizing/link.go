@@ -64,6 +64,9 @@ type Link struct {
 	view       View
 	status     provisioning.GroupStatus
 	statusAt   time.Time
+
+	slotWaits   []provisioning.Wait // of a slot without a machine
+	slotWaitsAt time.Time
 }
 
 // NewLink returns the link of a group without a reserve.
@@ -178,11 +181,21 @@ func (p *Plan) TakeLost() (lost []provisioning.ExternalKey) {
 
 // Why returns why the jobs waited when a plan was made.
 func (l *Link) Why(p Plan, now time.Time) Wait {
-	if !p.outlook.needsStatus() {
-		return p.outlook.Wait
+	w := p.outlook.Wait
+	if p.outlook.needsStatus() {
+		if now.Sub(l.statusAt) >= time.Second { // the status looks at each node of the group
+			l.status, l.statusAt = l.controller.Driver().StatusOf(l.group), now
+		}
+		w = p.outlook.with(l.status)
 	}
-	if now.Sub(l.statusAt) >= time.Second { // the status looks at each node of the group
-		l.status, l.statusAt = l.controller.Driver().StatusOf(l.group), now
+	if !p.outlook.hasSample {
+		return w
 	}
-	return p.outlook.with(l.status)
+	if now.Sub(l.slotWaitsAt) >= time.Second { // so may an explanation
+		l.slotWaits, l.slotWaitsAt = nil, now
+		if e, exists := l.controller.Explain(provisioning.NewLogicalNodeID(l.group, p.outlook.sample)); exists {
+			l.slotWaits = e.Waits()
+		}
+	}
+	return w.heldBy(l.slotWaits)
 }

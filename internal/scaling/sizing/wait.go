@@ -3,12 +3,15 @@
 package sizing
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/core/lifecycle"
+	"github.com/swactor/provisioning/internal/core/wait"
 )
 
 // Reason says why jobs wait. Package pool exports these values, and describes them.
@@ -38,6 +41,75 @@ var ErrStandsStill = errors.New("the queue does not get shorter, and nothing sho
 type Wait struct {
 	Reason Reason
 	Detail string // for people, such as the error of the provider
+
+	// held is what a slot without a machine waits for, if the controller holds its create back. Reason does not depend on
+	// it, because plans and job systems go by that.
+	held *wait.Reason
+}
+
+// reasons has the row of each Reason. Booting has none, because the slots have their own waits.
+var reasons = map[Reason]*wait.Reason{
+	SoldOut:    wait.SoldOut,
+	Quota:      wait.Quota,
+	Provider:   wait.CallFails,
+	Failing:    wait.MachineFails,
+	Halted:     wait.Halted,
+	Cap:        wait.SpendingCap,
+	Max:        wait.AtMaximum,
+	Paused:     wait.Paused,
+	Unassigned: wait.Unassigned,
+}
+
+// Cause returns the wait for the condition of the group. It has no Reason while machines merely boot.
+func (w Wait) Cause(have Counts) wait.Cause {
+	c := wait.Cause{Reason: cmp.Or(w.held, reasons[w.Reason]), Detail: w.Detail}
+	if w.Reason == Cap && have.Busy > 0 { // the queue moves without a person
+		c.Reason = wait.AtCap
+	}
+	return c
+}
+
+// CauseOfError returns the wait of a group that cannot be sized, or the zero Cause if err is nil.
+func CauseOfError(err error) wait.Cause {
+	switch {
+	case err == nil, errors.Is(err, provisioning.ErrTeardown):
+		return wait.Cause{}
+	case errors.Is(err, provisioning.ErrStore), errors.Is(err, provisioning.ErrStoreCorrupt):
+		return wait.Cause{Reason: wait.Store, Detail: err.Error()}
+	}
+	return wait.Cause{Reason: wait.NotInForce, Detail: err.Error()}
+}
+
+// Causes returns the causes that have a Reason, and then the wait of a group that yields to another.
+func (t *Tenant) Causes(all ...wait.Cause) []wait.Cause {
+	if why := t.Yielding(); why != "" {
+		all = append(all, wait.Cause{Reason: wait.Yields, Detail: why})
+	}
+	return slices.DeleteFunc(all, func(c wait.Cause) bool { return c.Reason == nil })
+}
+
+// holds are the waits of a slot that keep its create from the provider, or its answer from us, without any failure.
+var holds = []*wait.Reason{wait.Throttled, wait.RateLimited, wait.MaxInFlight, wait.OverdueCall, wait.FirstList, wait.Account}
+
+// heldBy returns the wait with the words of a slot's own waits, if those say why it has no machine.
+func (w Wait) heldBy(ofSlot []provisioning.Wait) Wait {
+	if w.Reason != Booting && w.Reason != Provider {
+		return w
+	}
+	for _, own := range ofSlot {
+		if r := wait.Named(own.Reason); slices.Contains(holds, r) {
+			if w.Reason == Booting {
+				w.Detail = "a machine has yet to be rented"
+			}
+			w.held = r
+			w.Detail += "; a slot waits for " + r.For
+			if own.Detail != "" {
+				w.Detail += ": " + own.Detail
+			}
+			break
+		}
+	}
+	return w
 }
 
 // setback is why an attempt has given no working machine. It is zero if there is none.
@@ -50,7 +122,7 @@ func (s *setback) isRefusal() bool { return s.Reason != "" && s.Reason != Failin
 
 func setbackOf(n *lifecycle.Node) setback {
 	f := &n.Failure
-	failed := func(reason Reason) setback { return setback{Wait{reason, f.Reason}, f.At} }
+	failed := func(reason Reason) setback { return setback{Wait{Reason: reason, Detail: f.Reason}, f.At} }
 	switch f.Cause {
 	case provisioning.OutOfCapacity:
 		return failed(SoldOut)
@@ -74,7 +146,7 @@ func setbackOf(n *lifecycle.Node) setback {
 		if n.Create.Refusal == lifecycle.Quota {
 			reason = Quota
 		}
-		return setback{Wait{reason, f.LastError}, f.LastErrorAt}
+		return setback{Wait{Reason: reason, Detail: f.LastError}, f.LastErrorAt}
 	}
 	return setback{}
 }
@@ -96,7 +168,7 @@ func (g *Group) remember(s *slot) {
 	case news.Reason == Failing:
 		last = &g.failure
 	case news.Reason == "" && s.overdue && !s.rented:
-		news = setback{Wait{Provider, "the provider throttles the creates, or does not answer"}, s.silentSince.Add(overdueAfter)}
+		news = setback{Wait{Reason: Provider, Detail: "the provider throttles the creates, or does not answer"}, s.silentSince.Add(overdueAfter)}
 	}
 	if news.at.After(last.at) {
 		if *last = news; last == &g.refusal {
@@ -110,6 +182,10 @@ type outlook struct {
 	Wait
 	lacksMachine bool // a slot has none yet, which may be because of the cap
 	lacksStandIn bool // a slot drains, and the cap or a halt may hold its stand-in back
+
+	// sample is the index of a slot that has yet to get a machine for the jobs, if hasSample is set.
+	sample    int
+	hasSample bool
 }
 
 // outlook names what keeps the queue from getting shorter. So the reason is Booting only if
@@ -126,29 +202,47 @@ func (g *Group) outlook(waiting int, now time.Time) outlook {
 	// An agent is idle, for example, and still gets no job, because the jobs ask for another label.
 	hasRoom := have.free+have.unusable > 0 && (have.Idle > 0 || have.free >= waiting)
 	o := outlook{lacksMachine: short && have.unrented > 0, lacksStandIn: short && len(g.draining) > 0}
+	if short && have.unrented+have.refused > 0 {
+		o.sample, o.hasSample = g.someUnrented(), true
+	}
 	switch {
 	case g.view.paused:
-		return outlook{Wait: Wait{Paused, "the cluster is paused"}}
+		return outlook{Wait: Wait{Reason: Paused, Detail: "the cluster is paused"}}
 	case refused && !(failing && g.failure.at.After(g.refusal.at)):
 		o.Wait = g.refusal.Wait
 	case failing:
 		o.Wait = g.failure.Wait
 	case soldOut > 0 && coming < waiting:
-		o.Wait = Wait{SoldOut, "the provider has no capacity or quota to start the stopped machines"}
+		o.Wait = Wait{Reason: SoldOut, Detail: "the provider has no capacity or quota to start the stopped machines"}
 	case g.config.KnowsQueue && coming == 0 && hasRoom:
-		o.Wait = Wait{Unassigned, "agents have room, and the job system does not give them the jobs"}
+		o.Wait = Wait{Reason: Unassigned, Detail: "agents have room, and the job system does not give them the jobs"}
 	case isFull && hasUseless && g.config.KnowsQueue:
-		o.Wait = Wait{Max, fmt.Sprintf("the group's maximum is %d, and some machines take no job: they are offline, held or leaving", g.config.Max)}
+		o.Wait = Wait{Reason: Max, Detail: fmt.Sprintf("the group's maximum is %d, and some machines take no job: they are offline, held or leaving", g.config.Max)}
 	case isFull && have.Idle > have.arriving && g.config.KnowsQueue:
-		o.Wait = Wait{Max, fmt.Sprintf("the group's maximum is %d, and the job system does not give the jobs to its idle agents", g.config.Max)}
+		o.Wait = Wait{Reason: Max, Detail: fmt.Sprintf("the group's maximum is %d, and the job system does not give the jobs to its idle agents", g.config.Max)}
 	case isFull && have.Starting+have.arriving > 0 && g.config.KnowsQueue:
-		o.Wait = Wait{Max, fmt.Sprintf("machines are still starting, and the group's maximum is %d", g.config.Max)}
+		o.Wait = Wait{Reason: Max, Detail: fmt.Sprintf("machines are still starting, and the group's maximum is %d", g.config.Max)}
 	case isFull:
-		o.Wait = Wait{Max, fmt.Sprintf("all machines are in use, and the group's maximum is %d", g.config.Max)}
+		o.Wait = Wait{Reason: Max, Detail: fmt.Sprintf("all machines are in use, and the group's maximum is %d", g.config.Max)}
 	default:
-		o.Wait = Wait{Booting, "machines are on their way"}
+		o.Wait = Wait{Reason: Booting, Detail: "machines are on their way"}
 	}
 	return o
+}
+
+// someUnrented returns a slot without a machine, and keeps to it for as long as it has none. It takes the last one, which is
+// served last, so that a burst of creates causes few searches.
+func (g *Group) someUnrented() int {
+	if s := g.all[g.sample]; s != nil && s.counted.unrented+s.counted.refused > 0 {
+		return g.sample
+	}
+	g.sample = -1
+	for index, s := range g.all {
+		if s.counted.unrented+s.counted.refused > 0 {
+			g.sample = max(g.sample, index)
+		}
+	}
+	return g.sample
 }
 
 // needsStatus reports whether the status of the group may know better.
@@ -158,11 +252,11 @@ func (o *outlook) needsStatus() bool { return o.lacksMachine || o.lacksStandIn |
 func (o *outlook) with(s provisioning.GroupStatus) Wait {
 	switch {
 	case s.Capped && (o.lacksMachine || o.lacksStandIn):
-		return Wait{Cap, "another machine would exceed the spending cap"}
+		return Wait{Reason: Cap, Detail: "another machine would exceed the spending cap"}
 	case s.Halted > 0 && o.Reason == Failing:
-		return Wait{Halted, "the rollout is halted, and no machine has booted since this failure: " + o.Detail}
+		return Wait{Reason: Halted, Detail: "the rollout is halted, and no machine has booted since this failure: " + o.Detail}
 	case s.Halted > 0 && o.Reason == Max && o.lacksStandIn:
-		return Wait{Halted, "the rollout is halted, so a machine that drains gets no stand-in: " + s.HaltReason}
+		return Wait{Reason: Halted, Detail: "the rollout is halted, so a machine that drains gets no stand-in: " + s.HaltReason}
 	}
 	return o.Wait
 }

@@ -94,10 +94,6 @@ func (r *Record) Add(now time.Time) {
 // KeepsExiting reports whether the command has reached the limit, and has not lasted for ProofTime since.
 func (r *Record) KeepsExiting() bool { return r.all.hasLimit() }
 
-// RecoveryTime is how long the command has to work before it seems to have recovered. One that ran for five minutes before
-// its last exit shows nothing by doing so again.
-func (r *Record) RecoveryTime() time.Duration { return 2 * r.lastGap }
-
 // Since returns the time of the first exit that counts. Call it only if KeepsExiting holds.
 func (r *Record) Since() time.Time { return r.all.at[0] }
 

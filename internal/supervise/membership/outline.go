@@ -90,7 +90,7 @@ type TaskState string
 
 // The states of a task.
 const (
-	TaskWaits     TaskState = "waiting" // none of its commands is known to run
+	TaskWaits     TaskState = "waiting" // none of its commands is known to run, or to deliver its outputs
 	TaskRuns      TaskState = "running"
 	TaskSucceeded TaskState = "succeeded"
 	TaskFailed    TaskState = "failed"

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning/internal/conditions/wording"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
 	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/members/internal/group"
 )
@@ -56,9 +57,21 @@ func describeRest(r group.Rest, now time.Time, reader wording.Reader) string {
 		r.Why, when, reader.EndRest(), reader.Name(wording.MaxRest))
 }
 
+// refusalWaits has the wait of a gang that rests after a refusal. The end of that rest helps only if the refusal has ended too.
+var refusalWaits = map[string]*wait.Reason{
+	refusalTexts[lifecycle.SoldOut]:  wait.SoldOut,
+	refusalTexts[lifecycle.Quota]:    wait.Quota,
+	refusalTexts[lifecycle.BadSpec]:  wait.InvalidSpec,
+	refusalTexts[lifecycle.Capped]:   wait.SpendingCap,
+	refusalTexts[lifecycle.Rejected]: wait.CallFails,
+}
+
 // waitOfRest returns what a gang that rests waits for, and until when.
 func waitOfRest(r group.Rest, now time.Time) (*wait.Reason, time.Time) {
-	if until := r.Since.Add(r.Length); now.Before(until) || !r.AwaitsNeed {
+	switch until := r.Since.Add(r.Length); {
+	case refusalWaits[r.Why] != nil:
+		return refusalWaits[r.Why], time.Time{}
+	case now.Before(until) || !r.AwaitsNeed:
 		return wait.GangRests, until
 	}
 	return wait.NeededGroup, time.Time{}

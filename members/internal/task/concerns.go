@@ -60,6 +60,10 @@ func (t *Task) taskConcerns() (all []group.Concern) {
 	if i := slices.IndexFunc(t.Machines, t.pausesAfterFault); i >= 0 {
 		text := fmt.Sprintf("%s. It starts again after a pause of at most %v, in case an outage is the cause", t.Machines[i].DescribeFault(), maxPause)
 		all = append(all, group.Concern{Text: text, Wait: wait.TaskPause, Until: t.After(t.pauseLeft(t.Machines[i]))})
+	} else if i := slices.IndexFunc(t.Machines, t.triesAgain); i >= 0 {
+		m := t.Machines[i]
+		text := fmt.Sprintf("%s, and gets restart %d of at most %d", m.LastFailure, t.Run.Failures[t.unitOf(m)].Count, t.settings.MaxRestarts)
+		all = append(all, group.Concern{Text: text, Wait: t.ReasonOfTrouble(m)})
 	}
 	if t.Run.Over && len(t.Orphans) > 0 {
 		all = append(all, group.WaitFor(wait.OtherMembers, fmt.Sprintf("The task %s is over, but a forgotten machine of %s is still billed", t.ID, t.Orphans[0].Node)))
@@ -67,12 +71,21 @@ func (t *Task) taskConcerns() (all []group.Concern) {
 	return all
 }
 
+// triesAgain reports whether a command has failed, and its next try has yet to stay healthy.
+func (t *Task) triesAgain(m *machine.Machine) bool {
+	return m.LastFailure != "" && t.hasWork(m) && t.Run.Failures[t.unitOf(m)].Count > 0
+}
+
 // ConcernOf returns the concern about a machine, unless that has no work left.
 func (t *Task) ConcernOf(m *machine.Machine) (c group.Concern, has bool) {
 	if !t.hasWork(m) { // its command is done, for example
 		return group.Concern{}, false
 	}
-	return t.Plain.ConcernOf(m)
+	c, has = t.Plain.ConcernOf(m)
+	if has && t.pausesAfterFault(m) {
+		c.Wait, c.Until = wait.TaskPause, t.After(t.pauseLeft(m))
+	}
+	return c, has
 }
 
 func (t *Task) Errors() []group.Error {

@@ -193,6 +193,7 @@ func (t *Task) CountFailure(m *machine.Machine) {
 	count := run.Failures[unit].Count + 1
 	setTries(&run.Failures, unit, tries{Count: count, Last: t.nameTry(m, m.Report.Round), Out: count > t.settings.MaxRestarts})
 	delete(run.Lost, unit)
+	m.LastFailure = m.DescribeFault()
 	if run.Failures[unit].Out {
 		t.giveUp(unit, m.DescribeFault()+", and no restart is left", max(m.Fault().Status, statusFailed))
 	}
