@@ -83,7 +83,7 @@ func (e *Explanation) addStops(l *waitList) {
 		l.add(wait.EventHook, "", noLimit)
 	}
 	if s := &e.store; s.err != "" || e.blockedBy == byStore || !s.since.IsZero() && e.Now.Sub(s.since) > slowCommit {
-		l.add(wait.Store, cmp.Or(s.err, "it does not answer"), noLimit)
+		l.add(wait.StoreFails, cmp.Or(s.err, "it does not answer"), noLimit)
 	}
 	if err := e.Decision.Err; err != nil {
 		l.add(wait.Fault, err.Error(), noLimit)
@@ -97,7 +97,7 @@ func (e *Explanation) addPause(l *waitList) {
 // gateWaits has the reason for each way in which the gate holds a step back. It lacks byPause and
 // byPermit, because Explanation.Paused and Explanation.Queued stand for them.
 var gateWaits = map[blockReason]*wait.Reason{
-	byStore:       wait.Store,
+	byStore:       wait.StoreFails,
 	byListing:     wait.FirstList,
 	byBrake:       wait.Brake,
 	byOrphanPause: wait.Paused,

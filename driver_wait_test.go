@@ -45,6 +45,9 @@ func TestProp_EachSlotHasAWaitThatEnds(t *testing.T) {
 			}
 		}
 	})
+	if testing.Short() { // rapid then plays only a fifth of the traces
+		return
+	}
 	for _, reason := range reached.InTraces {
 		verify.AtLeast(t, "slots that wait for "+reason.Name, seen[reason.Name], 1)
 	}

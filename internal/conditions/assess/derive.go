@@ -298,9 +298,9 @@ func (f *Facts) effortOf(g *Group) effort {
 func (f *Facts) troubleOf(a Activity) wait.Cause {
 	switch storeErr := f.Status.StoreErr(); {
 	case storeErr != nil:
-		return wait.Cause{Reason: wait.Store, Detail: storeErr.Error()}
+		return wait.Cause{Reason: wait.StoreFails, Detail: storeErr.Error()}
 	case errors.Is(f.Err, provisioning.ErrStore):
-		return wait.Cause{Reason: wait.Store, Detail: f.Err.Error()}
+		return wait.Cause{Reason: wait.StoreFails, Detail: f.Err.Error()}
 	case f.Err != nil:
 		return wait.Cause{Reason: wait.NotInForce, Detail: f.Err.Error()}
 	case a.Wait.Reason == wait.Throttled, a.Wait.Reason == wait.RateLimited: // the lists probably fail for the same reason

@@ -52,7 +52,7 @@ func (f *Facts) serviceLines() (all []Line) {
 	if err := s.StoreErr(); err != nil {
 		text := err.Error()
 		line := lineOf(Red, "", "%s%s", strings.ToUpper(text[:1]), text[1:])
-		all = append(all, line.standingFor(causeOf(wait.Store), "store fails").offering(remediesOf(wait.Store)...))
+		all = append(all, line.standingFor(causeOf(wait.StoreFails), "store fails").offering(remediesOf(wait.StoreFails)...))
 	}
 	if s.Paused || s.PauseReason != "" {
 		all = append(all, f.pauseLine())

@@ -44,7 +44,7 @@ type Line struct {
 	Slots   int                        `json:"slots,omitempty"` // number of slots that do the same
 	Node    provisioning.LogicalNodeID `json:"node,omitempty"`  // the first of them
 	Text    string                     `json:"text"`
-	Group   groupID                    `json:"group,omitempty"` // empty in a line about the whole cluster
+	Group   groupID                    `json:"group,omitempty"`   // empty in a line about the whole cluster
 	Brief   string                     `json:"brief,omitempty"`   // set if Text quotes a long output, of which this has only the end
 	State   string                     `json:"state,omitempty"`   // of the slots
 	Summary string                     `json:"summary,omitempty"` // the part of Text that State does not say

@@ -25,7 +25,7 @@ var troubles = []*wait.Reason{
 // urgencyOfWait returns InProgress for what holds back all slots or a whole rollout, because that has a line of its own.
 func urgencyOfWait(r *wait.Reason) Urgency {
 	switch {
-	case r.IsPause(), r == wait.NotRunning, r == wait.EventHook, r == wait.Store, r == wait.Halted:
+	case r.IsPause(), r == wait.NotRunning, r == wait.EventHook, r == wait.StoreFails, r == wait.Halted:
 		return InProgress
 	case r.EndedBy == wait.Person:
 		return urgencyOfObstacle(causeOf(r))

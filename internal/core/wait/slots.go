@@ -12,7 +12,7 @@ var (
 		EndedBy: Person, Stalls: "ServiceStuck", Remedies: do(action.RepairService)})
 	Fault = row(Reason{Name: "Fault", For: "a fix of the service",
 		EndedBy: Person, Stalls: "ServiceStuck", Remedies: do(action.RepairService)})
-	Store = row(Reason{Name: "Store", For: "the store", IsFailure: true,
+	StoreFails = row(Reason{Name: "StoreFails", For: "the store", IsFailure: true,
 		EndedBy: Outside, Stalls: "StoreFails", Remedies: do(action.RepairStore)})
 	NotInForce = row(Reason{Name: "NotInForce", For: "its spec to be put in force", IsFailure: true,
 		EndedBy: Outside, Stalls: "NotInForce", Remedies: do(action.Correct)})

@@ -75,7 +75,7 @@ func CauseOfError(err error) wait.Cause {
 	case err == nil, errors.Is(err, provisioning.ErrTeardown):
 		return wait.Cause{}
 	case errors.Is(err, provisioning.ErrStore), errors.Is(err, provisioning.ErrStoreCorrupt):
-		return wait.Cause{Reason: wait.Store, Detail: err.Error()}
+		return wait.Cause{Reason: wait.StoreFails, Detail: err.Error()}
 	}
 	return wait.Cause{Reason: wait.NotInForce, Detail: err.Error()}
 }

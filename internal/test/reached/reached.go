@@ -20,7 +20,8 @@ var (
 
 	// InTroubles have a case in blackbox/clusters/waits, which also follows the remedy of the condition.
 	InTroubles = []*wait.Reason{
-		wait.NotRunning, wait.EventHook, wait.Store, wait.VolatileStore, wait.Unheard, wait.Listening, wait.Throttled, wait.RateLimited,
+		wait.NotRunning, wait.EventHook, wait.StoreFails, wait.VolatileStore, wait.Unheard, wait.Listening, wait.Throttled, wait.RateLimited,
 		wait.OverdueCall, wait.SpendingCap, wait.Inspection, wait.DrainHeld, wait.HasData, wait.NewGroups, wait.Halted, wait.Shortage,
+		wait.NotInForce,
 	}
 )

@@ -32,7 +32,7 @@ func (v *View) AllErrors() (all []Error) {
 	if v.Failure != nil {
 		reason := wait.NotInForce // its count or its program was refused
 		if errors.Is(v.Failure, provisioning.ErrStore) {
-			reason = wait.Store
+			reason = wait.StoreFails
 		}
 		all = append(all, Error{v.Failure, Concern{Text: fmt.Sprintf("The group %s cannot go on: %v", v.ID, v.Failure), Wait: reason}})
 	}

@@ -35,7 +35,7 @@ func (v *View) AwaitProxies(m *machine.Machine, proxies []*View) (waits bool) {
 // ProxyWait returns the cause of a hold for which AwaitProxies has asked.
 func (v *View) ProxyWait(m *machine.Machine, why string) wait.Cause {
 	left := unlistTime - v.Now.Since(m.Departure.Unlisted().StartAt)
-	return wait.Cause{Reason: wait.Proxies, Detail: why, Until: v.After(left)}
+	return wait.Cause{Reason: wait.Proxies, Detail: why, Until: v.WallIn(left)}
 }
 
 // canHandRequestsOver reports whether a wait would save any requests. The machine has to work, nothing may force it to go

@@ -21,8 +21,8 @@ func Because(r *wait.Reason, why string) wait.Cause {
 	return wait.Cause{Reason: r, Detail: why}
 }
 
-// After returns the time of day after a duration.
-func (v *View) After(d time.Duration) time.Time { return v.Wall.Add(d) }
+// WallIn returns the time of day after a duration.
+func (v *View) WallIn(d time.Duration) time.Time { return v.Wall.Add(d) }
 
 // TroubleOf returns a concern about a machine that does not work. more continues the sentence that describes it.
 func (v *View) TroubleOf(m *machine.Machine, more string) Concern {
@@ -79,7 +79,7 @@ func (v *View) WaitOf(m *machine.Machine) (c wait.Cause) {
 		c = Because(v.ReasonOfTrouble(m), v.DetailOf(m))
 	case v.awaitsProof() && m.Health.WellFor() < v.SteadyAfter():
 		c = Because(wait.Steady, fmt.Sprintf("%s has been healthy for less than %v", name, v.SteadyAfter()))
-		c.Until = v.After(v.SteadyAfter() - m.Health.WellFor() + m.ReportLife()) // only a report shows it
+		c.Until = v.WallIn(v.SteadyAfter() - m.Health.WellFor() + m.ReportLife()) // only a report shows it
 	}
 	if c.Reason != nil {
 		c.Node = string(m.Key.Node)

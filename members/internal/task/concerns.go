@@ -59,7 +59,7 @@ func (t *Task) taskConcerns() (all []group.Concern) {
 	}
 	if i := slices.IndexFunc(t.Machines, t.pausesAfterFault); i >= 0 {
 		text := fmt.Sprintf("%s. It starts again after a pause of at most %v, in case an outage is the cause", t.Machines[i].DescribeFault(), maxPause)
-		all = append(all, group.Concern{Text: text, Wait: wait.TaskPause, Until: t.After(t.pauseLeft(t.Machines[i]))})
+		all = append(all, group.Concern{Text: text, Wait: wait.TaskPause, Until: t.WallIn(t.pauseLeft(t.Machines[i]))})
 	} else if i := slices.IndexFunc(t.Machines, t.triesAgain); i >= 0 {
 		m := t.Machines[i]
 		text := fmt.Sprintf("%s, and gets restart %d of at most %d", m.LastFailure, t.Run.Failures[t.unitOf(m)].Count, t.settings.MaxRestarts)
@@ -83,7 +83,7 @@ func (t *Task) ConcernOf(m *machine.Machine) (c group.Concern, has bool) {
 	}
 	c, has = t.Plain.ConcernOf(m)
 	if has && t.pausesAfterFault(m) {
-		c.Wait, c.Until = wait.TaskPause, t.After(t.pauseLeft(m))
+		c.Wait, c.Until = wait.TaskPause, t.WallIn(t.pauseLeft(m))
 	}
 	return c, has
 }

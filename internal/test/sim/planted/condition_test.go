@@ -20,8 +20,8 @@ var conditionBugs = map[string]judgedBug{
 			"if dr.mayStay(m) {", "if false && dr.mayStay(m) {"},
 		"groups that their remedies do not make ready"},
 	"TestAGroupThatCannotAdvanceStalls/a_head_is_lost": {
-		bug{"a drain that waits for its provider is progress", "internal/conditions/assess/observer.go",
-			"isPutOff := ", "isPutOff := false && "},
+		bug{"a drain that waits for its provider is progress", "driver_wait.go",
+			`l.add(wait.DrainOffline, e.LastError, noLimit)`, `l.add(wait.Working, e.LastError, e.Now.Add(time.Hour))`},
 		"groups that are called progressing while they do not advance"},
 	"TestAHoldLosesNoNews/the_leader_of_a_task": {
 		bug{"a success that was heard in a hold comes second", "members/internal/task/task.go",

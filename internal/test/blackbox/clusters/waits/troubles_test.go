@@ -31,6 +31,8 @@ type scene struct {
 	stop     func()
 	observer assess.Observer
 	isStuck  atomic.Bool
+	refusal  error          // why the owner of the cluster cannot put its spec in force
+	verdict  assess.Verdict // of the last look
 }
 
 func (s *scene) start() {
@@ -107,15 +109,21 @@ func (s *scene) DrainNode(context.Context, provisioning.DrainNodeRequest) error 
 }
 
 // watch looks at the conditions for some time, as a service does, and returns the last one of the group "work".
-func (s *scene) watch(d time.Duration) (last condition.Condition) {
-	for range d / (time.Minute + time.Millisecond) + 1 {
+func (s *scene) watch(d time.Duration) condition.Condition {
+	for range d/(time.Minute+time.Millisecond) + 1 {
 		time.Sleep(time.Minute + time.Millisecond)
-		last = s.observer.Look(s.Controller, assess.IntentOf(s.Controller)).Groups["work"].Condition
+		intent := assess.IntentOf(s.Controller)
+		intent.Err = s.refusal
+		s.verdict = s.observer.Look(s.Controller, intent).Groups["work"]
 	}
-	return last
+	return s.verdict.Condition
 }
 
+// waits returns those of the slots, and that of a spec which is not in force, because no slot has it.
 func (s *scene) waits() (all []string) {
+	if s.verdict.Cause() == wait.NotInForce {
+		all = append(all, wait.NotInForce.Name)
+	}
 	for _, e := range s.Slots() {
 		for _, w := range e.Waits() {
 			all = append(all, w.Reason)
@@ -157,10 +165,15 @@ var troubles = map[*wait.Reason]trouble{
 		reason: condition.ServiceStuck, words: "waits for the return of the event hook",
 		remedy: action.RepairService, cure: (*scene).heal,
 	},
-	wait.Store: {
+	wait.StoreFails: {
 		cause:  func(s *scene) { s.grow(); s.store().Fail(errors.New("the disk is full")) },
 		reason: condition.StoreFails, words: "the disk is full",
 		remedy: action.RepairStore, cure: func(s *scene) { s.store().Fail(nil) },
+	},
+	wait.NotInForce: {
+		cause:  func(s *scene) { s.refusal = errors.New("the secret is missing") },
+		reason: condition.NotInForce, words: "the secret is missing",
+		remedy: action.Correct, cure: func(s *scene) { s.refusal = nil },
 	},
 	wait.VolatileStore: {
 		cause:  func(s *scene) { s.restartOn(provisioning.Volatile(s.store().Snapshot())); s.grow() },
