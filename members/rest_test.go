@@ -234,7 +234,9 @@ func TestAGangWhoseSpecHasTurnedBadIsNotBilledForGood(t *testing.T) {
 		p.refuse(fakebackend.InvalidSpec(), 0)
 		w.retire("g-3")
 		w.until(3*minute, func() bool { return w.LiveTotal() == 0 })
-		w.until(10*minute, func() bool { return strings.Contains(fmt.Sprintf("%s", w.c.Memos("members/")), `"badSpec":true`) })
+		w.until(10*minute, func() bool {
+			return strings.Contains(fmt.Sprintf("%s", w.c.Memos("members/")), `"refusal":"InvalidSpec"`)
+		})
 		w.pass(hour, func() { require.Zero(w.t, w.LiveTotal()) })
 
 		p.mend()

@@ -39,7 +39,7 @@ func TestNoCodeRecognizesOurMessages(t *testing.T) {
 var mayRecognize = []string{
 	// These read what an earlier release has written.
 	"state_untagged.go tagOfOldError", "state_untagged.go tagOfOldFailure", "state_untagged.go tagOfOldHold", "state_untagged.go tagOfOldLoss",
-	"members/internal/group/memo.go Migrate", "members/internal/task/missing.go UnmarshalJSON", "contrib/replicas/answer.go sentinelOfOldAnswer",
+	"members/internal/task/missing.go UnmarshalJSON", "contrib/replicas/answer.go sentinelOfOldAnswer",
 
 	// Slurm keeps nothing about a closed node but its reason, so that is a stored name; see FORMATS.md in internal/test/compat.
 	"agents/slurm/nodes.go closedBy",

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/group"
 )
@@ -59,13 +60,13 @@ type Supply struct {
 
 	// Machines has the attempt of each slot whose machine has not begun to leave, and 0 for any other slot.
 	Machines []provisioning.NodeAttemptID
-	Rented   int    // how many those are
-	Billed   bool   // some machine is billed, even if it leaves
-	Vacant   bool   // a slot has no machine, for any reason
-	Refusal  string // why a slot is refused a machine, or ""
-	BadSpec  bool   // that is because the provider does not accept the spec
-	Unnamed  bool   // the provider has named no cause for any refusal
-	Market   bool   // it is only that spot machines are sold out, which changes by the minute
+	Rented   int          // how many those are
+	Billed   bool         // some machine is billed, even if it leaves
+	Vacant   bool         // a slot has no machine, for any reason
+	Refusal  string       // why a slot is refused a machine, or ""
+	Wait     *wait.Reason // the same as a row of the table, or nil if the provider has not refused
+	Unnamed  bool         // the provider has named no cause for any refusal
+	Market   bool         // it is only that spot machines are sold out, which changes by the minute
 
 	Activity   Activity
 	Lack       string                     // what it waits for, if it idles

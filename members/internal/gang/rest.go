@@ -58,19 +58,19 @@ func describeRest(r group.Rest, now time.Time, reader wording.Reader) string {
 }
 
 // refusalWaits has the wait of a gang that rests after a refusal. The end of that rest helps only if the refusal has ended too.
-var refusalWaits = map[string]*wait.Reason{
-	refusalTexts[lifecycle.SoldOut]:  wait.SoldOut,
-	refusalTexts[lifecycle.Quota]:    wait.Quota,
-	refusalTexts[lifecycle.BadSpec]:  wait.InvalidSpec,
-	refusalTexts[lifecycle.Capped]:   wait.SpendingCap,
-	refusalTexts[lifecycle.Rejected]: wait.CallFails,
+var refusalWaits = map[lifecycle.Refusal]*wait.Reason{
+	lifecycle.SoldOut:  wait.SoldOut,
+	lifecycle.Quota:    wait.Quota,
+	lifecycle.BadSpec:  wait.InvalidSpec,
+	lifecycle.Capped:   wait.SpendingCap,
+	lifecycle.Rejected: wait.CallFails,
 }
 
 // waitOfRest returns what a gang that rests waits for, and until when.
 func waitOfRest(r group.Rest, now time.Time) (*wait.Reason, time.Time) {
 	switch until := r.Since.Add(r.Length); {
-	case refusalWaits[r.Why] != nil:
-		return refusalWaits[r.Why], time.Time{}
+	case wait.Named(r.Refusal) != nil:
+		return wait.Named(r.Refusal), time.Time{}
 	case now.Before(until) || !r.AwaitsNeed:
 		return wait.GangRests, until
 	}
@@ -97,7 +97,9 @@ func (r *Renter) GaveBack(s Supply, why string) {
 	}
 	isFirst := r.Backoff == 0 // Read this before Backoff grows.
 	r.Rest = group.Rest{Why: why, Since: s.Wall, Length: RestTime, AwaitsNeed: stalled && s.LacksNeed}
-	r.Rest.BadSpec = s.BadSpec && r.hasBeenRefusedTooLong(s)
+	if s.Wait != nil && r.hasBeenRefusedTooLong(s) {
+		r.Rest.Refusal = s.Wait.Name
+	}
 	if !isFree {
 		r.Backoff = nextBackoff(r.Backoff, s)
 		r.Rest.Length = max(r.Backoff, r.payback(s))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/core/lifecycle"
+	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
@@ -25,7 +26,7 @@ func (g *Gang) EndRest() { g.Renter.Wake() }
 
 func (g *Gang) EndRestSoon() { g.isAskedToWake = true }
 
-func (g *Gang) RestsForBadSpec() bool { return g.Memo.Rent.Rest.BadSpec }
+func (g *Gang) RestsForBadSpec() bool { return g.Memo.Rent.Rest.Refusal == wait.InvalidSpec.Name }
 
 // ChooseCount returns the count that the renter chooses, and whether it has to be set. If the caller sets it to 0 although the
 // gang wants machines, it has to call r.BeginRest afterwards.
@@ -123,7 +124,7 @@ func (g *Gang) readSupply(now clock.Instant, wall time.Time) Supply {
 	switch {
 	case named != lifecycle.NoRefusal:
 		s.Refusal = refusalTexts[named]
-		s.BadSpec = named == lifecycle.BadSpec
+		s.Wait = refusalWaits[named]
 		s.Market = hasSpot && named == lifecycle.SoldOut
 	// Slots also wait while another one probes their alternative. Its create may just be slow, and after failed boots
 	// the alternative opens only once that machine is ready.
@@ -132,6 +133,7 @@ func (g *Gang) readSupply(now clock.Instant, wall time.Time) Supply {
 		s.Market = hasSpot
 	case rejected:
 		s.Refusal = refusalTexts[lifecycle.Rejected]
+		s.Wait = wait.CallFails
 		s.Unnamed = true
 	}
 	return s

@@ -26,11 +26,11 @@ func TestAMemoStoresNoFieldThatIsUnset(t *testing.T) {
 	}
 }
 
-func TestTheRestOfAnEarlierReleaseKnowsItsBadSpec(t *testing.T) {
-	for why, isBadSpec := range map[string]bool{"the provider does not accept its spec": true, "a quota is reached": false} {
+func TestTheRestOfAnEarlierReleaseKnowsItsRefusal(t *testing.T) {
+	for why, refusal := range map[string]string{"the provider does not accept its spec": "InvalidSpec", "a quota is reached": "Quota", "its ranks fail": ""} {
 		var rest group.Rest
 		require.NoError(t, json.Unmarshal([]byte(`{"why":"`+why+`","length":300000000000}`), &rest))
 		rest.Migrate()
-		assert.Equal(t, isBadSpec, rest.BadSpec, why)
+		assert.Equal(t, refusal, rest.Refusal, why)
 	}
 }
