@@ -40,13 +40,17 @@ func (e Explanation) Waits() []Wait {
 	var own waitList
 	e.addPause(&own)
 	e.addGateWaits(&own)
+	before := len(own)
 	e.addDrainWait(&own)
+	isDrained := len(own) > before
 	if d := &e.Decision; d.Rule.Name == "keep-machine" {
 		own.add(wait.Inspection, e.keptMachine+" is kept and billed", d.Until)
 	}
 	e.addLossWait(&own)
 	e.addFailure(&own)
-	e.addRuleWait(&own)
+	if !isDrained { // Its calls and delays only ask whether the drain is over.
+		e.addRuleWait(&own)
+	}
 	if len(own) == 0 && e.Decision.Action == NoAction {
 		return nil
 	}
@@ -267,5 +271,8 @@ func (e *Explanation) addRuleWait(l *waitList) {
 	}
 	if r := &e.rollout; e.Decision.Action == NoAction {
 		l.add(r.reason, r.detail, r.until.AsTime())
+		if e.Leaving == leavesOutranked && e.Ready && r.reason == nil && !e.Capped { // It is to return to a better one.
+			l.add(wait.Alternative, e.closures, noLimit)
+		}
 	}
 }

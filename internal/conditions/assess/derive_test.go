@@ -78,7 +78,7 @@ func TestTheStateOverTime(t *testing.T) {
 		}},
 		"a bad program blocks at once":  {"bbbbbbbbbbbbbb", condition.ProgramFails, func(_ int, _ *Facts, g *Group) { g.Concerns = call(condition.ProgramFails) }},
 		"a lost majority gets a minute": {"pbbbbbbbbbbbbb", condition.MembersOff, func(_ int, _ *Facts, g *Group) { g.Concerns = call(condition.MembersOff) }},
-		"endless elections stall":       {stalls, condition.NoProgress, func(m int, _ *Facts, g *Group) { g.Concerns = call(condition.MembersFail)[:m%2] }},
+		"endless elections stall":       {stalls, condition.MembersWait, func(m int, _ *Facts, g *Group) { g.Concerns = call(condition.MembersFail)[:m%2] }},
 		"a pause hides no bad program": {"bbbbbbbbbbbbbb", condition.ProgramFails, func(_ int, f *Facts, g *Group) {
 			f.Status.Paused, g.AwaitsTurn, g.Concerns = true, true, call(condition.ProgramFails)
 		}},

@@ -53,6 +53,9 @@ func (f *Facts) pause() Verdict {
 		}
 		return v
 	}
+	if f.Deleting {
+		return blocked(condition.Paused, "is to be deleted, but is held back by the pause")
+	}
 	return blocked(condition.Paused, "is held back by the pause")
 }
 

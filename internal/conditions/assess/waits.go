@@ -183,7 +183,7 @@ func withCauses(phrase string, w, trouble wait.Cause) string {
 	detail := strings.TrimSuffix(w.Detail, ".")
 	if isSaid := detail != "" && strings.Contains(phrase, detail); w.Reason != nil && !w.Reason.IsPause() && !isSaid {
 		phrase += "; " + cmp.Or(w.Node, "it") + " waits for " + w.Reason.For
-		if detail != "" && !strings.Contains(trouble.Detail, detail) {
+		if isQuoted := trouble.Reason != nil && strings.Contains(trouble.Detail, detail); detail != "" && !isQuoted {
 			phrase += ": " + detail
 		}
 	}

@@ -74,7 +74,7 @@ var (
 	CheckJobSystem  = define(action.CheckJobSystem, remedy{Text: "check whether the job system is down, and the credentials for it"})
 	CallLess        = define(action.CallLess, remedy{Text: "ask the provider for a higher rate limit, or stop other programs that use up the calls of the account"})
 	ClearHold       = define(action.ClearHold, remedy{Text: "remove what holds the drain, which the message names"})
-	RepairService   = define(action.RepairService, remedy{Text: "look for the cause in the log of this service, and restart it"})
+	RepairService   = define(action.RepairService, remedy{Text: "repair what fails in this service, which the message or its log names, and restart it if it is stuck"})
 )
 
 func raiseLimit(reader wording.Reader) remedy {

@@ -15,7 +15,7 @@ var (
 	StoreFails = row(Reason{Name: "StoreFails", For: "the store", IsFailure: true,
 		EndedBy: Outside, Stalls: "StoreFails", Remedies: do(action.RepairStore)})
 	NotInForce = row(Reason{Name: "NotInForce", For: "its spec to be put in force", IsFailure: true,
-		EndedBy: Outside, Stalls: "NotInForce", Remedies: do(action.Correct)})
+		EndedBy: Outside, Stalls: "NotInForce", Remedies: do(action.RepairService, action.Correct)})
 )
 
 // The pauses and the holds of a cluster.

@@ -3,7 +3,13 @@
 // Whoever makes something wait names a [Reason], and whoever tells a person about it only reads that row. The table decides
 // nothing: which steps a reason forbids is up to the function that finds it. The list in docs/waits.md is generated from it.
 //
-// To add a reason, add a row to slots.go or groups.go, return it where the step is held back, and add a test that reaches it.
+// To add a reason:
+//
+//  1. Add a row to slots.go, or to groups.go if a tenant gives it.
+//  2. Name it. A tenant returns it with its verdict. In the root package, the explainer in driver_explain.go asks the function
+//     that the pass asks, and driver_wait.go lists the result.
+//  3. Add a case to internal/test/blackbox/clusters/waits and internal/test/reached, or to blackbox/members/waits for a tenant.
+//  4. Run "go test ./internal/conditions/reasons -update", which writes the list of the manual.
 package wait
 
 import (
@@ -36,7 +42,7 @@ const (
 	Time    Actor = iota + 1 // the wait has an Until, unless its time limit is turned off or stands still
 	Others                   // another slot or group has to advance, and has a wait of its own until then
 	Outside                  // the provider, the store, the network, a machine or a tenant
-	Person                   // nothing but one of the remedies ends it
+	Person                   // nothing but one of the remedies ends it; the group stalls, unless package assess knows it as an obstacle
 )
 
 // A Cause is one wait.
