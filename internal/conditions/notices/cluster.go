@@ -12,6 +12,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/conditions/reasons"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
 	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/internal/scaling/sizing"
 )
@@ -102,8 +103,9 @@ func (f *Facts) strayGroups() (strays []groupID) {
 		if !f.Slots[i].Held {
 			continue
 		}
-		if n, exists := f.Nodes.Node(f.Slots[i].Node); exists && n.Record.Orphan != nil {
-			if id, _, isSlot := sizing.SlotOf(n.Record.Orphan.Node); isSlot && !slices.Contains(strays, id) {
+		record, _ := f.Nodes.Node(f.Slots[i].Node) // a slot without a node has no orphan
+		if n := lifecycle.FromRecord(&record); n.Orphan != nil {
+			if id, _, isSlot := sizing.SlotOf(n.Orphan.Node); isSlot && !slices.Contains(strays, id) {
 				strays = append(strays, id)
 			}
 		}

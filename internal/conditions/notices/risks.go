@@ -9,6 +9,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/conditions/reasons"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
 )
 
 // minCrashes is the shortest loop. A single failure is routine in a large fleet.
@@ -23,13 +24,13 @@ func CrashLoop(e *explanation, nodes Nodes) int {
 	if e.LastFailure() == "" || e.Held { // this spares most slots the copy of their node
 		return 0
 	}
-	n, ok := nodes.Node(e.Node)
-	r := &n.Record
-	isStable := !r.ReadyAt.IsZero() && r.FailedAt.IsZero() && !r.Unproven && e.Now.Sub(r.ReadyAt) >= provisioning.DefaultStableAfter
-	if !ok || n.Attempt != e.Attempt || n.Retry.FailedMachines < minCrashes || isStable {
+	record, ok := nodes.Node(e.Node)
+	n := lifecycle.FromRecord(&record)
+	isStable := !n.ReadyAt.IsZero() && !n.HasFailed() && !n.Unproven && e.Now.Sub(n.ReadyAt) >= provisioning.DefaultStableAfter
+	if !ok || record.Attempt != e.Attempt || n.Failure.Machines < minCrashes || isStable {
 		return 0
 	}
-	return int(n.Retry.FailedMachines)
+	return n.Failure.Machines
 }
 
 // crashLines names the slots in a crash loop that look well at the moment. The others have a line of their own.

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core/lifecycle"
 )
 
 // smallestSpread is the size from which a quorum can outlast the loss of a member.
@@ -62,12 +63,12 @@ func majorityOf(group []provisioning.Explanation, nodes Nodes) (where place, nam
 	byPlace := make(map[place][]string)
 	for i := range group {
 		e := &group[i]
-		n, exists := nodes.Node(e.Node)
-		r := &n.Record
-		if !exists || n.Attempt != e.Attempt || !IsCalm(e) || e.Leaving == "outdated" || r.Alternative == "" {
+		record, exists := nodes.Node(e.Node)
+		n := lifecycle.FromRecord(&record)
+		if !exists || record.Attempt != e.Attempt || !IsCalm(e) || e.Leaving == "outdated" || n.Machine.Alternative == "" {
 			return place{}, nil
 		}
-		p := placeOf(r.Spec.Provider, r.Spec.Shape.Region, r.Spec.Shape.Zone, r.Alternative)
+		p := placeOf(n.Spec.Provider, n.Spec.Shape.Region, n.Spec.Shape.Zone, n.Machine.Alternative)
 		if byPlace[p] = append(byPlace[p], string(e.Node)); 2*len(byPlace[p]) > len(group) {
 			where, names = p, byPlace[p]
 		}
