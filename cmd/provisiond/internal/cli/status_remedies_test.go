@@ -35,8 +35,8 @@ func TestTheRemediesForAClusterNameTheirCommands(t *testing.T) {
 	blocked := func(reason condition.Reason, group provisioning.NodeGroupID, slot provisioning.LogicalNodeID) condition.Condition {
 		return condition.Condition{State: condition.Blocked, Reason: reason, Group: group, Node: slot, Remedies: reasons.Remedies(reason)}
 	}
-	stray := &provisioning.ManagedNode{Record: provisioning.NodeRecord{Orphan: &provisioning.ExternalKey{Node: "stray-0"}}}
-	ofQuorum := &provisioning.ManagedNode{Record: provisioning.NodeRecord{Orphan: &provisioning.ExternalKey{Node: "db-0"}}}
+	stray := &provisioning.ManagedNode{Record: provisioning.NodeRecord{Node: "/orphans-1", Orphan: &provisioning.ExternalKey{Node: "stray-0"}}}
+	ofQuorum := &provisioning.ManagedNode{Record: provisioning.NodeRecord{Node: "/orphans-0", Orphan: &provisioning.ExternalKey{Node: "db-0"}}}
 	out := printedFor(t, notices.Facts{
 		Status: provisioning.Status{Groups: []provisioning.GroupStatus{{Group: "db", Desired: 1}}},
 		Slots:  []provisioning.Explanation{{Node: "/orphans-0", Held: true}, {Node: "/orphans-1", Held: true}},
