@@ -38,7 +38,7 @@ func TestTheWarningAboutExitsEndsWithTheRepair(t *testing.T) {
 			for i := 0; i < 600 && members.List(s.Controller, "head")[0].State != members.Up; i++ {
 				time.Sleep(time.Second)
 			}
-			time.Sleep(20 * time.Second)
+			time.Sleep(45 * time.Second) // a few reports have to show that it stays up
 			repaired = recordScene(s.page)
 
 			time.Sleep(5 * time.Minute)

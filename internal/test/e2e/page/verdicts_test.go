@@ -130,7 +130,7 @@ func TestPageInAnOutage(t *testing.T) {
 	})
 }
 
-func TestARetireSaysThatTheCapRefusesTheSuccessor(t *testing.T) {
+func TestARetireNamesTheCap(t *testing.T) {
 	fake, head := fakebackend.New(fakebackend.Config{}), group("head", 2)
 	head.Capacity.Alternatives = []provisioning.Alternative{{Name: "on-demand", PricePerHour: 1}}
 	c, server := startWith(t, fake, allActions, provisioning.ControllerConfig{Backend: fake,
