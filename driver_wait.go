@@ -127,6 +127,10 @@ func (e *Explanation) addGateWaits(l *waitList) {
 		if !e.Capped && !e.SoldOut { // Those say more.
 			l.add(reason, e.closures, noLimit)
 		}
+	case notBlocked:
+		if e.mayGetAlternative {
+			l.add(wait.Alternative, "", noLimit)
+		}
 	case byPace:
 		if e.throttledBy == nil {
 			l.add(reason, "", noLimit)

@@ -141,6 +141,8 @@ func summaryOf(e *explanation) string {
 		switch r := wait.Named(w.Reason); {
 		case r == wait.MachineFails && boots:
 			return "the last attempt ended: " + w.Detail
+		case r == wait.MachineFails && e.FailedReason == "": // the present attempt has no machine yet, and says more
+			return strings.TrimPrefix(Sentence(e), string(e.Node)+": ")
 		case r.IsFailure:
 			return w.Detail
 		}
