@@ -87,7 +87,7 @@ func (d *stateDocument) addOldTags() {
 		m := &d.Nodes[i]
 		m.Retry.LastErrorTag = tagOfOldError(m.Retry.LastError)
 		m.Record.FailedTag = tagOfOldFailure(m.Record.FailedReason)
-		m.Record.Loss.Tag = tagOfOldLoss(m.Record.Loss.Reason)
+		m.Record.LossTag = tagOfOldLoss(m.Record.Loss.Reason)
 		m.Record.Leaving.HeldTag = tagOfOldHold(m.Record.Leaving.Held)
 	}
 	for i := range d.Rollouts {

@@ -152,7 +152,7 @@ func TestTagsOutlastTheJSONOfAStateAndAJournal(t *testing.T) {
 		"a suspicion": {func(s *driverStory, given MessageTag) {
 			s.ready()
 			s.say(Observation{Kind: NodeSuspected, Reason: "the job system lists the agent as offline", Tag: given})
-		}, func(m ManagedNode) MessageTag { return m.Record.Loss.Tag }, tag.ListedAsUnfit},
+		}, func(m ManagedNode) MessageTag { return m.Record.LossTag }, tag.ListedAsUnfit},
 	} {
 		// Without its tag, the text is that of a user who happens to have chosen our words.
 		for _, given := range []MessageTag{c.want, tag.None} {

@@ -28,7 +28,7 @@ type Doubt struct {
 
 func doubtOf(r *provisioning.NodeRecord) Doubt {
 	return Doubt{
-		State: r.Loss.State, Reason: r.Loss.Reason, Tag: r.Loss.Tag, Since: r.Loss.Since, Unlisted: !r.Loss.AbsentSince.IsZero(),
+		State: r.Loss.State, Reason: r.Loss.Reason, Tag: r.LossTag, Since: r.Loss.Since, Unlisted: !r.Loss.AbsentSince.IsZero(),
 		SuspectedAt: r.Leaving.SuspectedAt, Tolerance: r.Leaving.Tolerance, Accused: !r.Leaving.SuspectedAt.IsZero() && !r.Leaving.Checked,
 	}
 }
