@@ -75,6 +75,8 @@ func (v *View) WaitOf(m *machine.Machine) (c wait.Cause) {
 		}
 	case v.IsFinite && m.Command.Runs() && !m.Report.SetsUp:
 		// It works, which may take any time.
+	case !m.Passes(v.Now) && m.Command.Runs() && !m.Report.SetsUp && !m.Report.SetupFailed && m.Report.Health != machine.Failed:
+		c = Because(v.ReasonOfTrouble(m), "") // It has just started, which is no cause for alarm.
 	case !m.Passes(v.Now):
 		c = Because(v.ReasonOfTrouble(m), v.DetailOf(m))
 	case v.awaitsProof() && m.Health.WellFor() < v.SteadyAfter():
