@@ -38,7 +38,7 @@ func (e Explanation) Waits() []Wait {
 		return nil
 	}
 	var own waitList
-	e.addPause(&own)
+	own.add(e.pausedBy, e.pauseReason, noLimit)
 	e.addGateWaits(&own)
 	before := len(own)
 	e.addDrainWait(&own)
@@ -86,16 +86,14 @@ func (e *Explanation) addStops(l *waitList) {
 	if hookClause(e.HookSince, e.Now) != "" {
 		l.add(wait.EventHook, "", noLimit)
 	}
-	if s := &e.store; s.err != "" || e.blockedBy == byStore || !s.since.IsZero() && e.Now.Sub(s.since) > slowCommit {
+	s := &e.store
+	commitHangs := !s.since.IsZero() && e.Now.Sub(s.since) > slowCommit
+	if s.err != "" || e.blockedBy == byStore || commitHangs {
 		l.add(wait.StoreFails, cmp.Or(s.err, "it does not answer"), noLimit)
 	}
 	if err := e.Decision.Err; err != nil {
 		l.add(wait.Fault, err.Error(), noLimit)
 	}
-}
-
-func (e *Explanation) addPause(l *waitList) {
-	l.add(e.pausedBy, e.pauseReason, noLimit)
 }
 
 // gateWaits has the reason for each way in which the gate holds a step back. It lacks byPause and
@@ -118,7 +116,7 @@ func (e *Explanation) addGateWaits(l *waitList) {
 		l.add(wait.SpendingCap, e.closures, noLimit)
 	}
 	switch reason := gateWaits[e.blockedBy]; e.blockedBy {
-	case byStore, byOrphanPause: // See addStops and addPause.
+	case byStore, byOrphanPause: // Waits adds the store and the pause itself.
 	case byListing, byAccount:
 		l.add(reason, e.loop.listError, noLimit)
 	case byBrake:
@@ -210,8 +208,10 @@ func (e *Explanation) addFailure(l *waitList) {
 		failedCall = wait.RateLimited
 	}
 	boots := e.Stage == StageBootstrapRunning && e.Intent == Active
-	isAboutMachine := e.DrainBy.After(e.Now) && !e.drainOffline || boots || e.lastErrorTag == tag.NoAddressYet
-	if e.Failures > 0 && e.LastError != "" && e.LastError != detail && !isAboutMachine {
+	drains := e.DrainBy.After(e.Now) && !e.drainOffline
+	isAboutMachine := drains || boots || e.lastErrorTag == tag.NoAddressYet
+	hasNewerError := e.Failures > 0 && e.LastError != "" && e.LastError != detail
+	if hasNewerError && !isAboutMachine {
 		reason, detail = failedCall, e.LastError
 	}
 	if e.SoldOut {
@@ -275,7 +275,8 @@ func (e *Explanation) addRuleWait(l *waitList) {
 	}
 	if r := &e.rollout; e.Decision.Action == NoAction {
 		l.add(r.reason, r.detail, r.until.AsTime())
-		if e.Leaving == leavesOutranked && e.Ready && r.reason == nil && !e.Capped { // It is to return to a better one.
+		wantsBetterAlternative := e.Leaving == leavesOutranked && e.Ready
+		if wantsBetterAlternative && r.reason == nil && !e.Capped {
 			l.add(wait.Alternative, e.closures, noLimit)
 		}
 	}

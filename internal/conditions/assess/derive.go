@@ -74,7 +74,8 @@ func Derive(f *Facts, last Memory) (Report, Memory) {
 	whole := d.cluster
 	for i := range f.Groups {
 		v := d.ofGroup(&f.Groups[i])
-		isCause := (v.Group == f.Groups[i].ID || whole.onlyWaits && !v.onlyWaits) && v.Group == whole.Group // it speaks for the groups that wait for it
+		hasMissingRemedies := whole.onlyWaits && !v.onlyWaits
+		isCause := (v.Group == f.Groups[i].ID || hasMissingRemedies) && v.Group == whole.Group // it speaks for the groups that wait for it
 		if v.Severity() > whole.Severity() || isCause && v.State == whole.State {
 			whole = v
 		}

@@ -39,7 +39,7 @@ func (o *Outages) Look(c *provisioning.Controller, s provisioning.Status, slots 
 		if !lacksMachines[id] || slices.ContainsFunc(group, mayWork) {
 			continue
 		}
-		// The times of a slot begin anew with its replacement, so an outage that has been seen goes on.
+		// A replacement resets the times of its slot, so a group that was down at the last look stays down.
 		if o.down[id] || hasFailedForAWhile(group) && hasWorked(c, s.RunID, group) {
 			down[id] = true
 		}

@@ -126,7 +126,8 @@ func (f *Facts) offlineLines() (all []Line) {
 			if agents[provisioning.ExternalKey{Run: f.Status.RunID, Node: group[i].Node, Attempt: group[i].Attempt}] < briefAbsence {
 				continue
 			}
-			if c.Slots++; c.Slots == 1 {
+			c.Slots++
+			if c.Slots == 1 {
 				c.Node = group[i].Node
 			}
 		}

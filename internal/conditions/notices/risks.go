@@ -16,7 +16,7 @@ import (
 const minCrashes = 2
 
 // CrashLoop returns how many machines of a slot have failed in a row, or 0 if that is no loop. The loop is over once
-// a machine has worked for [provisioning.DefaultStableAfter], which is also when its delays begin anew by default.
+// a machine has worked for [provisioning.DefaultStableAfter], which by default also resets the backoff of its slot.
 //
 // The state of a slot does not show that. If its agent crashes after five minutes, and a boot takes one, the
 // slot is ready most of the time, while it rents ten machines an hour and finishes no long job.
@@ -45,7 +45,8 @@ func (f *Facts) crashLines() []Line {
 		if _, urgency := troubleOf(e); urgency > InProgress && !IsCalm(e) {
 			continue
 		}
-		if c.Slots++; c.Slots == 1 {
+		c.Slots++
+		if c.Slots == 1 {
 			c = Line{Urgency: Amber, Slots: 1, Group: e.Group, Node: e.Node}.offering(reasons.ReadLogs)
 			c.Text = Cut(fmt.Sprintf("%s is in a crash loop: its last %d machines have failed: %s", e.Node, crashes, e.LastFailure()))
 		}

@@ -39,7 +39,7 @@ const (
 	DataUnasked    // the machine may have data, and its tenant has not answered yet
 	DataTenantBusy // the tenant of a machine with data has answered ErrStillWorking
 	DataRetained   // its group has data, and is missing from the shape
-	DataHeldAtZero // likewise, for a group that a count of 0 does not erase
+	DataHeldAtZero // its group has data and a count of 0, which does not erase it
 	DataFlagged    // the machine is marked as having data, and its group is no longer Stateful
 	TenantGone     // the tenant that has begun the hold is no longer configured
 
