@@ -61,6 +61,11 @@ func (t tunnel) serve(ctx context.Context, key provisioning.ExternalKey, at *pro
 	if err != nil {
 		return fmt.Errorf("%s does not forward %s: %w; sshd needs AllowTcpForwarding, and that port has to be free on the machine", at, t.far, err)
 	}
+	running.Go(func() {
+		// The client closes only the listeners that it knows when the connection ends, and it may have learned of this one later.
+		_ = client.Wait() // Accept reports the end
+		port.Close()
+	})
 	watched.watchdog.Store(watchdog)
 	running.Go(func() { ping(ctx, client) })
 	onUp()
