@@ -14,11 +14,12 @@ type groupSettings struct {
 	terms    termsByGroup
 	sized    []NodeGroupID // see Config.sized
 	runTerms runTerms
+	order    rolloutOrder
 }
 
 // groups returns the group settings of c. They share their maps and their slice with it.
 func (c *Config) groups() groupSettings {
-	return groupSettings{retry: c.GroupRetry, terms: c.terms, sized: c.sized, runTerms: c.runTerms}
+	return groupSettings{retry: c.GroupRetry, terms: c.terms, sized: c.sized, runTerms: c.runTerms, order: c.order}
 }
 
 // setGroups replaces the group settings of c.
@@ -27,6 +28,7 @@ func (c *Config) setGroups(settings groupSettings) {
 	c.terms = settings.terms
 	c.sized = settings.sized
 	c.runTerms = settings.runTerms
+	c.order = settings.order
 }
 
 // journalGroups is the form of groupSettings in a journal, which cannot change. It has a list of
@@ -47,6 +49,7 @@ type journalGroups struct {
 		Sidecars    []NodeGroupID `json:"sidecars,omitempty"`
 	} `json:"terms,omitzero"`
 	KeepOutdated []NodeGroupID `json:"keepOutdated,omitempty"`
+	After        rolloutOrder  `json:"after,omitempty"`
 }
 
 // listsAndFlags pairs each list of j with the field of terms that it stands for.
@@ -75,6 +78,7 @@ func (s groupSettings) forJournal() (j journalGroups) {
 		}
 	}
 	j.GroupRetry = s.retry
+	j.After = s.order
 	j.Sized = s.sized // Its order matters.
 	j.Terms.HoldsStrays = s.runTerms.holdsStrays
 	j.Terms.OwnsRun = s.runTerms.ownsRun
@@ -96,5 +100,6 @@ func (j journalGroups) settings() groupSettings {
 		terms:    all,
 		sized:    j.Sized,
 		runTerms: runTerms{holdsStrays: j.Terms.HoldsStrays, ownsRun: j.Terms.OwnsRun},
+		order:    j.After,
 	}
 }

@@ -72,7 +72,7 @@ func (r *rolloutState) reviewShortage(g *desiredGroup, counts *roleCounts, facts
 }
 
 func (r *rolloutState) mayHaltForShortage(g *desiredGroup, counts *roleCounts, facts driverFacts) bool {
-	isUnderWay := !r.finished && g.size != 0
+	isUnderWay := !r.finished && g.size != 0 && !facts.awaitsGroup
 	mayHalt := g.hasDefaults && !facts.servesOneRun && r.canHalt(g)
 	if !isUnderWay || !mayHalt {
 		return false

@@ -142,6 +142,11 @@ func (de *deploys) readNeighbors() (n group.Neighbors) {
 			n.ChangingNeed = fmt.Sprintf("the group %q has not finished the deploy of its new program", id)
 		}
 	}
+	if de.IsFinite && n.ChangingNeed == "" {
+		if earlier := de.controller.Driver().StatusOf(de.ID).Awaits; earlier != "" {
+			n.ChangingNeed = fmt.Sprintf("the group %q has not finished its rollout", earlier)
+		}
+	}
 	if de.Needed && de.TriesUsers() {
 		for _, user := range de.peers {
 			isUser := de.IsNeededBy(user.View)

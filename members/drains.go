@@ -96,7 +96,7 @@ func (dr *drains) letGo(key provisioning.ExternalKey) wait.Cause {
 
 func (dr *drains) readSuccessors() group.Successors {
 	driver := dr.controller.Driver()
-	successors := group.Successors{IsHalted: driver.StatusOf(dr.ID).Halted > 0}
+	successors := group.Successors{IsHalted: group.StandsStill(driver.StatusOf(dr.ID))}
 	records := driver.NodesOf(dr.ID)
 	for i := range records {
 		if n := lifecycle.Read(driver, &records[i]); !n.HasMachine() && n.Create.Refusal != lifecycle.NoRefusal {

@@ -190,6 +190,9 @@ func (wi *wiring) JudgeSpec(spec provisioning.NodeGroupSpec, maxSpendPerHour flo
 	if wi.Switchover {
 		flaws = membership.SwitchoverFlaws(spec)
 	}
+	if wi.Switchover && len(wi.given.Leave) == 0 && membership.NeedsLeave(&spec) {
+		flaws = append(flaws, provisioning.ShapeFault{Field: "switchover", Problem: membership.LacksLeave})
+	}
 	if !wi.KeepsData {
 		return flaws
 	}

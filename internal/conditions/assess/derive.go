@@ -63,8 +63,8 @@ var States = []condition.State{condition.Ready, condition.Progressing, condition
 //
 //  1. It is ready if it matches its Want (goal.go). Just after a start, its records may say that or a halt (restart.go).
 //  2. It is blocked if there is an obstacle, in the group or in a group that it waits for (obstacle.go).
-//  3. If it waits for a group that it needs, it is progressing or stalled with that group. If it waits for a task that
-//     needs it, it advances as long as that task does, and stalls with it.
+//  3. If it waits for a group that it needs, or only for an earlier rollout, it is progressing or stalled with that group.
+//     If it waits for a task that needs it, it advances as long as that task does, and stalls with it.
 //  4. It is stalled if it has not advanced for StallAfter, whatever the cause (memory.go).
 //  5. Otherwise it is progressing.
 func Derive(f *Facts, last Memory) (Report, Memory) {
@@ -142,7 +142,8 @@ func (d *derivation) ofCluster() Verdict {
 	return v.about("the cluster")
 }
 
-// ofGroup may be called repeatedly. It calls itself for the groups that g waits for, which form no cycle; see awaitedTask.
+// ofGroup may be called repeatedly. It calls itself for the groups that g waits for, which form no cycle; see awaitedTask
+// and rollsOutAfter.
 func (d *derivation) ofGroup(g *Group) Verdict {
 	if v, isKnown := d.verdicts[g.ID]; isKnown {
 		return v
@@ -197,6 +198,9 @@ func (d *derivation) judge(g *Group) (v Verdict, isOwn bool) {
 // awaitedBy returns the worst verdict of the needed groups that g waits for.
 func (d *derivation) awaitedBy(g *Group) (worst Verdict, waits bool) {
 	for _, needed := range d.awaitedNeeds(g) {
+		if d.rollsOutAfter(needed, g) {
+			continue
+		}
 		var v Verdict
 		if needed.isOff() {
 			v = blocked(condition.NeededGroupOff, "has a count of 0")
@@ -210,7 +214,31 @@ func (d *derivation) awaitedBy(g *Group) (worst Verdict, waits bool) {
 			waits = true
 		}
 	}
+	if earlier := d.awaitedRollout(g); earlier != nil && !waits {
+		v := d.ofGroup(earlier)
+		v.Phrase = fmt.Sprintf("waits for the rollout of %s, unless you remove its setting \"after\"; %[1]s %s", earlier.ID, v.Phrase)
+		v.onlyWaits = true
+		return v, v.State != condition.Ready
+	}
 	return worst, waits
+}
+
+// awaitedRollout returns the group whose rollout is all that g waits for, or nil. A group that also has machines to rent or to
+// repair has a condition of its own.
+func (f *Facts) awaitedRollout(g *Group) *Group {
+	isUnstartedTask := g.Task && g.Up == 0 && !g.Busy && !g.Run.Over
+	onlyWaits := g.Activity.Wait.Reason == wait.EarlierRollout && g.Activity.Trouble.Detail == "" && g.Down == 0
+	if !isUnstartedTask && !onlyWaits || f.Deleting {
+		return nil
+	}
+	return f.group(g.Status.Awaits)
+}
+
+// rollsOutAfter reports whether a group that g needs waits for g in turn, because the order of the rollouts runs against the
+// needs. g goes first then.
+func (f *Facts) rollsOutAfter(needed, g *Group) bool {
+	isOrdered := slices.ContainsFunc(f.Groups, func(other Group) bool { return other.Status.Awaits != "" })
+	return isOrdered && f.waitsFor(needed, g, make(map[groupID]bool))
 }
 
 // awaitedIn turns the verdict on a group into that on another group, which waits for it.
@@ -260,7 +288,7 @@ func (f *Facts) waitsFor(g, target *Group, visited map[groupID]bool) bool {
 		return false
 	}
 	visited[g.ID] = true
-	awaited := append(f.awaitedNeeds(g), f.group(g.AwaitedTask))
+	awaited := append(f.awaitedNeeds(g), f.group(g.AwaitedTask), f.awaitedRollout(g))
 	return slices.ContainsFunc(awaited, func(other *Group) bool { return other == target || f.waitsFor(other, target, visited) })
 }
 

@@ -27,7 +27,7 @@ func weightOf(r *wait.Reason) int {
 	switch {
 	case r == nil:
 		return noWait
-	case r == wait.Turn, r == wait.LastJob:
+	case r == wait.Turn, r == wait.LastJob, r == wait.EarlierRollout:
 		return followsOthers
 	case r == wait.Call, r == wait.Delay:
 		return waitsForCall

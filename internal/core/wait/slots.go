@@ -137,6 +137,8 @@ var (
 		EndedBy: Outside, Stalls: "SeemLost", Remedies: do(action.CheckNetwork, action.Repair)})
 	Turn = row(Reason{Name: "Turn", For: "its turn in a rollout",
 		EndedBy: Others, Stalls: "RolloutWaits", Remedies: do(action.Correct)})
+	EarlierRollout = row(Reason{Name: "EarlierRollout", For: "the end of a rollout that its setting \"after\" puts first",
+		EndedBy: Others, Stalls: "RolloutWaits", Remedies: do(action.Correct)})
 	LastJob = row(Reason{Name: "LastJob", For: "its machine to leave, because only new machines of its group get a new spec",
 		EndedBy: Others, Stalls: "RolloutWaits", Remedies: do(action.Drain)})
 	Halted = row(Reason{Name: "Halted", For: "the end of a halt of its rollout",

@@ -22,6 +22,16 @@ func SwitchoverFlaws(spec provisioning.NodeGroupSpec) (flaws []provisioning.Shap
 	return append(flaws, Quorum.Flaws(&spec, 0)...)
 }
 
+// LacksLeave is the problem of a switchover that has no leave command, although [NeedsLeave] is true.
+const LacksLeave = "needs a leave command that makes another member the primary, or at least three members"
+
+// NeedsLeave reports whether a quorum with switchover is so small that its members need a leave command. A larger one may rely
+// on its majority for the data, and can then replace a member that is off.
+func NeedsLeave(spec *provisioning.NodeGroupSpec) bool {
+	size := spec.Count - len(spec.Except)
+	return size > 0 && SparesNoMember(size)
+}
+
 // whyKeepSwitchover implements [Edit.WhyKeepSwitchover]. was and is are the counts before and after the edit.
 //
 // Without switchover, a quorum has no place for a member beyond its count. If a single database is in db-1, it would rent db-0,

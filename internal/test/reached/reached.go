@@ -22,6 +22,6 @@ var (
 	InTroubles = []*wait.Reason{
 		wait.NotRunning, wait.EventHook, wait.StoreFails, wait.VolatileStore, wait.Unheard, wait.Listening, wait.Throttled, wait.RateLimited,
 		wait.OverdueCall, wait.SpendingCap, wait.Inspection, wait.DrainHeld, wait.HasData, wait.NewGroups, wait.Halted, wait.Shortage,
-		wait.NotInForce,
+		wait.NotInForce, wait.EarlierRollout,
 	}
 )

@@ -82,7 +82,7 @@ func (g *Gang) Misfits() []group.Verdict {
 	if g.Paused {
 		return nil
 	}
-	odd := g.OddRanks(g.Records.StatusOf(g.ID).Halted > 0)
+	odd := g.OddRanks(group.StandsStill(g.Records.StatusOf(g.ID)))
 	return group.VerdictsOn(odd, provisioning.RetireRequested, "other ranks have another image, which goes with another program")
 }
 

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/members/internal/machine"
 	"github.com/swactor/provisioning/members/internal/permit"
 )
@@ -23,8 +24,12 @@ const vacancyTime = 10 * time.Minute
 // Successors says whether a group can get other machines.
 type Successors struct {
 	Refused  int  // the slots that the provider or the spending cap refuses a machine
-	IsHalted bool // the rollout, which then rents no stand-in
+	IsHalted bool // see StandsStill
 }
+
+// StandsStill reports whether a rollout is halted or waits for another. Its group then rents no stand-in, and repairs itself
+// with its old spec.
+func StandsStill(s provisioning.GroupStatus) bool { return s.Halted > 0 || s.Awaits != "" }
 
 // IsDrainedAtWork reports whether a person has drained a server that may still work, and that nothing forces to go now. Such a
 // drain can wait until the group can spare the machine.

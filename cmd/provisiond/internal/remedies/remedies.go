@@ -22,7 +22,7 @@ const (
 	// Shortage is for a halt that ends by itself.
 	Shortage = "the group goes back to the spec that has worked, and provisiond status says when the new one is tried again"
 	// NewCredentials is for a teardown, during which no reload reads them again.
-	NewCredentials = "After a change of the credentials, stop provisiond, and run provisiond teardown again"
+	NewCredentials = "If you change the credentials, stop provisiond, and run provisiond teardown again"
 	// EndDrain is for a drain that others wait for.
 	EndDrain = "provisiond drain -force SLOT ends a drain at once, which kills the work on that machine"
 )

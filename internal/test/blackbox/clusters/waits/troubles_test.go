@@ -18,7 +18,9 @@ import (
 	"github.com/swactor/provisioning/fakebackend"
 	"github.com/swactor/provisioning/internal/conditions/action"
 	"github.com/swactor/provisioning/internal/conditions/assess"
+	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/core/wait"
+	"github.com/swactor/provisioning/internal/supervise/membership"
 	"github.com/swactor/provisioning/internal/test/reached"
 )
 
@@ -264,6 +266,23 @@ var troubles = map[*wait.Reason]trouble{
 		cause: func(s *scene) {
 			s.cloud.set(forImage(provisioning.StartBootstrap, fakebackend.NoJoin()))
 			s.deploy()
+		},
+		lasts:  5 * time.Hour,
+		reason: condition.RolloutHalted, words: "did not finish in time",
+		remedy: action.Retry, cure: func(s *scene) { s.heal(); require.NoError(s.t, s.Retry("work")) },
+	},
+	wait.EarlierRollout: {
+		setUp: func(s *scene) {
+			head := provisioning.NodeGroupSpec{GroupID: "a-head", Count: 1, Shape: provisioning.NodeShape{Image: "v1"}}
+			s.config.Shape.Groups = append(s.config.Shape.Groups, head)
+			core.Root.OrderRollouts(&s.config, membership.Order{"a-head": {"work"}})
+		},
+		cause: func(s *scene) {
+			s.cloud.set(forImage(provisioning.StartBootstrap, fakebackend.NoJoin()))
+			s.update(func(shape *provisioning.ClusterShape) {
+				shape.Group("work").Shape.Image = "v2"
+				shape.Group("a-head").Shape.Image = "v2"
+			})
 		},
 		lasts:  5 * time.Hour,
 		reason: condition.RolloutHalted, words: "did not finish in time",
