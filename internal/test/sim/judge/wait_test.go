@@ -7,6 +7,7 @@ package judge
 import (
 	"fmt"
 	"slices"
+	"testing"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -14,6 +15,7 @@ import (
 	"github.com/swactor/provisioning/internal/conditions/assess"
 	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/internal/test/reached"
+	"github.com/swactor/provisioning/pool"
 )
 
 const (
@@ -34,6 +36,17 @@ func (s sample) hasWaits() {
 			s.noteCases(seenWait(r))
 		}
 	}
+}
+
+// With alternatives, a rollout gives a spare stand-in back before it ends, but not during a pause.
+func TestASpareStandInWaitsForTheEndOfAPause(t *testing.T) {
+	s := poolOf(pool.Config{Max: 2, Warm: 2})
+	s.groups[0].Rollout.Surge, s.groups[0].Rollout.MinReadySeconds = 2, 300
+	withAlternatives(&s.groups[0], false)
+	isNewAndReady := func(_ *world, m *machine) bool { return m.image == m.group.image && m.readyAt != 0 }
+	drill{story: s, steps: []step{{incident: "good image"}, until("three new machines are ready", atLeastOf(3, isNewAndReady)),
+		until("the last old one has gone", noneOf(withFirstImage)),
+		{incident: "pause", lasts: 20 * time.Minute}, throughout(15*time.Minute, "they stay", atLeastOf(3, isNewAndReady))}}.play(t)
 }
 
 // waitWatch is the part of a process that the judge looks at each minute. It has its own observer, so that the operator of a
