@@ -73,6 +73,9 @@ func (q *Quorum) whyNotRestart(m *machine.Machine) string {
 	if !m.Report.Served || q.isDownWithoutNeed(m) {
 		return ""
 	}
+	if q.IsRetained && len(q.Machines) < 3 { // without slots, it cannot tell whether it has always been so small
+		return "the group is missing from the desired state, and cannot spare a member"
+	}
 
 	// Package permit has the rules for restarts, so describe the group to it as if the addresses were a deploy.
 	g := permit.Group{Change: permit.NewAddresses, Release: "addresses", IsQuorum: true, Budget: 1}

@@ -50,4 +50,11 @@ var quorumDrills = []drill{
 		steps: []step{{incident: "loss beside a member that stops"}},
 		shows: []incident{calledToSwitchOn},
 	},
+	{
+		// The last member is no quorum of one, although no slot is left to show that the others are missing.
+		name: "a new head beside a quorum that the shape lacks", story: clusterOf(clusterSetting{roles: []role{headRole, quorumRole}}, 1, 3),
+		steps: []step{{incident: "shape without the quorum", lasts: 45 * time.Minute},
+			hitting("first loss", ofRole(quorumRole), vanish).later(time.Minute), hitting("second loss", ofRole(quorumRole), vanish),
+			hitting("lost head", ofRole(headRole), vanish).later(10 * time.Minute), freeOf(20*time.Minute, memberRestart)},
+	},
 }
