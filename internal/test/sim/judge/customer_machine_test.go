@@ -42,6 +42,10 @@ func (d *desk) hasGuests(c *customer) bool {
 	return slices.ContainsFunc(d.guests, func(g *guest) bool { return g.owner == c })
 }
 
+func (d *desk) isCustomerRun(run provisioning.RunID) bool {
+	return slices.ContainsFunc(d.customers, func(c *customer) bool { return c.run == run })
+}
+
 func (d *desk) guestWith(key provisioning.ExternalKey) *guest {
 	if i := slices.IndexFunc(d.guests, func(g *guest) bool { return g.key == key }); i >= 0 {
 		return d.guests[i]

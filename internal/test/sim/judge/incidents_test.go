@@ -179,6 +179,7 @@ func (w *world) restore(s step) bool {
 func (w *world) backUp() (restore func()) {
 	backup, takenAt, restorePrograms := maps.Clone(w.records), w.now, w.backUpPrograms()
 	mark, isMarked := w.backupMark, w.marksBackup
+	unknown := w.machinesThat(lacking(isOnRecord)) // their slots may take them back before the restore
 	w.operator.backups = append(w.operator.backups, takenAt)
 	return func() {
 		i := slices.Index(w.operator.backups, takenAt)
@@ -193,6 +194,9 @@ func (w *world) backUp() (restore func()) {
 		w.records, w.operator.restored, w.predecessor = backup, true, nil
 		w.backupMark = mark
 		restorePrograms()
+		for _, m := range unknown {
+			m.forgotten = true
+		}
 		w.noteRestore(takenAt)
 		w.isMarkedRestore = isMarked
 		w.noteManagerRestore(takenAt)

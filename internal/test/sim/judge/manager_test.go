@@ -77,6 +77,14 @@ func (s *story) useManager() {
 
 func (s *setting) isManaged() bool { return s.cluster != nil && s.cluster.isManaged }
 
+func TestTheWitnessOfAnotherClusterGoesAfterTheOutage(t *testing.T) {
+	s := clusterOf(clusterSetting{roles: []role{quorumRole}}, 1)
+	s.useManager()
+	hasNoWitness := func(w *world) bool { return len(w.witnesses) == 0 }
+	drill{story: withDoubts(s).with(endingAtOnce), steps: []step{{incident: serviceOutage, lasts: 15 * time.Minute}, untilSeen(rentedWitness),
+		until("the outage ends", func(w *world) bool { return !w.isInOutage() }), within(10*time.Minute, "the witness goes", hasNoWitness)}}.play(t)
+}
+
 // These defects harm the clusters of other customers.
 const (
 	deletesAnother   defect = "the service deletes the cluster of another customer"

@@ -106,7 +106,11 @@ func (w *world) judgeBusyDrain(m *machine) {
 
 // hasWorkingStandIn reports whether a group can spare a machine, even if no new image has worked yet.
 func (w *world) hasWorkingStandIn(g *group) bool {
-	return g.count(func(m *machine) bool { return m.standIn && !m.leaving && w.isConnected(m) }) > 0
+	works := w.isConnected
+	if w.scheduler == nil { // the agents of a pool register nowhere
+		works = w.works
+	}
+	return g.count(func(m *machine) bool { return m.standIn && !m.leaving && works(m) }) > 0
 }
 
 func (w *world) noteCanaries() {

@@ -263,7 +263,9 @@ func (w *world) tearDown() {
 		w.charge(notConverged, "Teardown does not return")
 	}
 	for _, m := range w.billed() {
-		w.charge(leakedMachine, "%v is left after the teardown", m)
+		if !w.desk.isCustomerRun(m.key.Run) { // or it is a witness of another cluster, which closeCustomers judges
+			w.charge(leakedMachine, "%v is left after the teardown", m)
+		}
 	}
 }
 
