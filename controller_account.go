@@ -108,7 +108,7 @@ func (c *Controller) askMissingMachines(ctx context.Context, listing *Listing, e
 	if !c.checker.enabled() {
 		return listDoubt{}
 	}
-	missing := c.driver.missingMachines(listing, c.Deliver)
+	missing := c.driver.missingMachines(listing, c.deliver)
 	b := c.takeVotes(ctx, &missing)
 	lead := 2*(b.answered+b.unasked) - b.votes
 	doubt := listDoubt{missing: len(missing.machines)}

@@ -123,7 +123,7 @@ func (c *Controller) startDueChecks(now time.Time, driverNow instant) instant {
 		if n == nil {
 			return next
 		}
-		req, stillChecked := c.driver.checkRequest(n.key, c.Deliver)
+		req, stillChecked := c.driver.checkRequest(n.key, c.deliver)
 		if !stillChecked {
 			c.checks.removeFirst()
 			continue
@@ -162,7 +162,7 @@ func (c *Controller) reportCheck(n *checkedNode, err error, now time.Time) {
 	}
 	n.leaveFirstRound()
 
-	suspicion := c.driver.suspicion(n.key, now)
+	suspicion := c.driver.suspicion(n.key, c.checker.interval, now)
 	if err == nil && suspicion.isFirstToPass {
 		c.Deliver(passedCheck(n.key))
 	}
@@ -185,7 +185,7 @@ func (c *Controller) reportCheck(n *checkedNode, err error, now time.Time) {
 	case err != nil && suspicion.needsReport:
 		c.Deliver(failedCheck(n.key, err))
 
-	case n.goodChecks >= checksToRecover && !suspicion.recentlyReportedByService:
+	case n.goodChecks >= checksToRecover && !suspicion.isRecentReport:
 		n.resetGoodChecks()
 		c.Deliver(Observation{Kind: NodeAlive, Node: n.key.Node, Attempt: n.key.Attempt})
 	}
@@ -475,11 +475,10 @@ type suspicionState struct {
 	// and a repetition only when it can make a difference.
 	needsReport bool
 
-	// recentlyReportedByService is true if the suspicion began with a report of the service rather
-	// than with a failed check, and the latest report is recent. The service may see a fault that
-	// the checks do not, so good checks withdraw its suspicion only after it has stopped repeating
-	// it.
-	recentlyReportedByService bool
+	// isRecentReport is true if the suspicion rests on a report rather than on a failed check, and the
+	// latest report is recent. The service, a tenant or the backend may see a fault that the checks do
+	// not, so good checks withdraw such a suspicion only once it is no longer repeated.
+	isRecentReport bool
 
 	// isFirstToPass is true if no check has passed in the group of the node yet. If its failed checks
 	// are ignored for that reason, ignoredFor is its tolerance, and otherwise 0.
@@ -488,7 +487,8 @@ type suspicionState struct {
 }
 
 // suspicion returns the suspicionState of an attempt, which is zero if it needs no more checks.
-func (d *ClusterDriver) suspicion(key ExternalKey, now time.Time) suspicionState {
+// interval is the time between two checks.
+func (d *ClusterDriver) suspicion(key ExternalKey, interval time.Duration, now time.Time) suspicionState {
 	driverNow := d.tickAt(now)
 	d.stateMu.Lock()
 	defer d.stateMu.Unlock()
@@ -501,19 +501,24 @@ func (d *ClusterDriver) suspicion(key ExternalKey, now time.Time) suspicionState
 	suspected := loss.wasReported()
 	repeatMatters := d.cluster.timers.hasUndecidedDowntime(n) || loss.isWorthRepeating(suspicionLapseTime/2, driverNow)
 
-	// A report is recent for two minutes, or for half the tolerance if that is shorter.
+	// A report is recent for two minutes, or for half the tolerance if that is shorter. That of the service
+	// is recent for as long as good checks can still withdraw it in time, which is eight minutes by default.
 	recentFor := min(2*lossWindow, max(loss.tolerance, n.tolerance())/2)
-	byService := loss.reportedAt != 0 && !loss.checked
+	if loss.isAccusation() {
+		span := n.accusationSpan()
+		recentFor = max(span/2, span-checksToRecover*max(interval, lossWindow))
+	}
+	isReport := loss.reportedAt != 0 && !loss.checked || loss.isAccusation()
 
 	var ignoredFor time.Duration
 	if !n.group.heedsFailedChecks() {
 		ignoredFor = n.tolerance()
 	}
 	return suspicionState{
-		isFirstToPass:             !n.group.rolloutState.checkHasPassed && n.group.tracker.want.template != nil,
-		ignoredFor:                ignoredFor,
-		suspected:                 suspected,
-		needsReport:               !suspected || repeatMatters,
-		recentlyReportedByService: byService && loss.reportedAt.Plus(recentFor).Ahead(driverNow),
+		isFirstToPass:  !n.group.rolloutState.checkHasPassed && n.group.tracker.want.template != nil,
+		ignoredFor:     ignoredFor,
+		suspected:      suspected,
+		needsReport:    !suspected || repeatMatters,
+		isRecentReport: isReport && loss.reportedAt.Plus(recentFor).Ahead(driverNow),
 	}
 }

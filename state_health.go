@@ -243,7 +243,7 @@ func (n *node) foldSuspected(o *Observation, now instant) (ignored string) {
 	case n.loss.state == NoLoss:
 		n.suspect(cmp.Or(o.Reason, "the node was reported as lost"), o.Tag, now)
 
-	case n.loss.state == LossConfirmed, !n.loss.isWorthRepeating(lossWindow, now):
+	case n.loss.state == LossConfirmed, n.isMereRepetition(o, now):
 		return AlreadySuspected
 
 	case n.loss.reportedAt == 0 && n.loss.state == LossUnchecked:
@@ -257,6 +257,7 @@ func (n *node) foldSuspected(o *Observation, now instant) (ignored string) {
 		n.loss.checked = o.Checked
 	}
 	n.loss.reportedAt = now
+	n.recordAccuser(o)
 
 	// If this stayed set, a list that shows the machine would clear the loss. But a machine that
 	// exists can still have a dead agent.
@@ -268,6 +269,10 @@ func (n *node) foldSuspected(o *Observation, now instant) (ignored string) {
 // check with which a drain begins, or a hint that a booting machine has an address by now.
 func (n *node) foldAlive(o *Observation, now instant) (ignored string) {
 	canWithdraw := !n.isLeaving() && n.loss.wasReported() && n.loss.state != LossConfirmed
+	wasAccused := n.isHeldOnAccusation() && !o.Checked
+	if wasAccused {
+		n.withdrawAccusation()
+	}
 	switch {
 	case n.lastCheckDue && o.Checked:
 		n.classifyLastCheck(true, now)
@@ -277,7 +282,7 @@ func (n *node) foldAlive(o *Observation, now instant) (ignored string) {
 		n.clearLoss()
 	case n.pollsForEndpoint():
 		n.nextEffectAt = 0
-	default:
+	case !wasAccused:
 		return NotSuspected
 	}
 	return ""

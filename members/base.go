@@ -14,6 +14,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/conditions/wording"
 	"github.com/swactor/provisioning/internal/core"
+	"github.com/swactor/provisioning/internal/core/tag"
 	"github.com/swactor/provisioning/members/internal/clock"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
@@ -135,7 +136,11 @@ func (b *base) carryOut(verdicts []group.Verdict) {
 }
 
 func (b *base) deliver(m *machine.Machine, kind provisioning.ObservationKind, reason string) {
-	b.observe(provisioning.Observation{Kind: kind, Node: m.Key.Node, Attempt: m.Attempt(), Reason: reason})
+	o := provisioning.Observation{Kind: kind, Node: m.Key.Node, Attempt: m.Attempt(), Reason: reason}
+	if kind == provisioning.NodeSuspected {
+		o.Tag = tag.ByTenant // or it would count as the word of the service
+	}
+	b.observe(o)
 }
 
 func (b *base) observe(o provisioning.Observation) {

@@ -33,6 +33,16 @@ func doubtOf(r *provisioning.NodeRecord) Doubt {
 	}
 }
 
+func accusationOf(r *provisioning.NodeRecord) string {
+	switch why := whyOf(r.Leaving.Reason); {
+	case why == Stays && r.LossTag == tag.ByService:
+		return r.Loss.Reason
+	case why == Unhealthy && r.FailedTag == tag.ByService:
+		return r.FailedReason
+	}
+	return ""
+}
+
 // SeemsLost reports whether there is any sign of a loss, however weak, or was one when the node began to leave.
 func (d *Doubt) SeemsLost() bool {
 	return d.State != provisioning.NoLoss || d.Unlisted || d.Reason != ""

@@ -45,6 +45,11 @@ const (
 
 	// LimiterStuck is for a last error. It is like NoTurn, but counts as a failure, because the limiter lets no call through at all.
 	LimiterStuck
+
+	// These are for the reason of a suspicion, and of the failure that follows from it.
+
+	ByService // the user's service has accused the machine, so its good reports and checks do not refute that
+	ByTenant  // a keeper or a scaler suspects the machine, and has no more exact tag
 )
 
 var names = [...]string{
@@ -53,6 +58,7 @@ var names = [...]string{
 	ListedDead: "ListedDead", ListedAsUnfit: "ListedAsUnfit", BootTimeout: "BootTimeout", Shortage: "Shortage",
 	AwaitsProxies: "AwaitsProxies", DataUnasked: "DataUnasked", DataTenantBusy: "DataTenantBusy", DataRetained: "DataRetained",
 	DataHeldAtZero: "DataHeldAtZero", DataFlagged: "DataFlagged", TenantGone: "TenantGone", LimiterStuck: "LimiterStuck",
+	ByService: "ByService", ByTenant: "ByTenant",
 }
 
 // String returns the name of the tag.

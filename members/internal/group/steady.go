@@ -27,7 +27,7 @@ const NotListened = "the service has to hear from all members first"
 // IsHealthy reports whether a member works, and has neither been let go nor got the turn to leave.
 func (v *View) IsHealthy(m *machine.Machine) bool {
 	if m.Leaves() {
-		return m.Passes(v.Now) && v.IsHeld(&m.Node) && v.Memo.Turn.Attempt != m.Attempt()
+		return v.Works(m) && v.IsHeld(&m.Node) && v.Memo.Turn.Attempt != m.Attempt()
 	}
 	return m.Passes(v.Now) && !m.SeemsLost
 }

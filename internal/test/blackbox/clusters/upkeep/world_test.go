@@ -201,3 +201,5 @@ func (w *world) live(keys ...key) (n int) {
 	}
 	return n
 }
+
+func (w *world) store() *fakebackend.Store { return w.Disk.Store.(*fakebackend.Store) }
