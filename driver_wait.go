@@ -148,6 +148,15 @@ func (e *Explanation) addGateWaits(l *waitList) {
 	}
 }
 
+// hookWaits has the reason for each hold of a hook.
+var hookWaits = map[MessageTag]*wait.Reason{
+	tag.AwaitsEnsure: wait.Deregistration,
+	tag.HookAsked:    wait.DrainHook,
+	tag.HookFails:    wait.DrainHook,
+	tag.HookWorks:    wait.DrainJob,
+	tag.HookHolds:    wait.DrainHook,
+}
+
 func (e *Explanation) addDrainWait(l *waitList) {
 	hold := strings.TrimPrefix(e.drainHold, ErrDrainHeld.Error()+": ")
 	until := e.DrainBy.Add(e.drainRenewal)
@@ -155,6 +164,10 @@ func (e *Explanation) addDrainWait(l *waitList) {
 		until = noLimit
 	}
 	switch {
+	case tag.IsOfHook(e.holdTag) && e.drainSuspended:
+		l.add(hookWaits[e.holdTag], hold, noLimit)
+	case tag.IsOfHook(e.holdTag):
+		l.add(hookWaits[e.holdTag], hold, e.hookDeadline.AsTime())
 	case e.Held:
 		l.add(wait.HasData, hold, noLimit)
 	case e.drainHold != "":

@@ -45,8 +45,10 @@ func (c *cluster) checkRepair(ctx context.Context, spec Spec, all records) (disc
 		return false, damage
 	case c.entry.Run == "":
 		return false, fmt.Errorf("%w: no record of the cluster %q names its run; adopt that, or delete the cluster", provisioning.ErrStoreCorrupt, c.name)
+	case c.damage != nil && c.whyNoData(spec) != nil:
+		return false, fmt.Errorf("%w: %w", provisioning.ErrStoreCorrupt, c.whyNoData(spec))
 	case damage != nil:
-		listed, err := c.list(ctx, c.entry.Run) // without a list, the machines would leak
+		listed, err := c.list(ctx, c.entry.dataWith(c.entry.Run, spec)) // without a list, the machines would leak
 		if err != nil {
 			return false, errors.Join(damage, err)
 		}

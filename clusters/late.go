@@ -54,6 +54,7 @@ func (l *lateRuns) keep(ctx context.Context, c *cluster) error {
 	}
 	remains := l.manager.newCluster(c.name, nil)
 	remains.configured.Store(c.configured.Load())
+	remains.stored.Store(c.stored.Load())
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.runs[c.entry.Run] = remains
@@ -119,7 +120,7 @@ func (c *cluster) reclaimLate(ctx context.Context, run provisioning.RunID) error
 	}
 	ctx, cancel := context.WithTimeout(ctx, sweepInterval)
 	defer cancel()
-	if err := provisioning.Reclaim(c.forCalls(ctx), c.paced(c.settings().Backend), run); !errors.Is(err, provisioning.ErrNoLister) {
+	if err := provisioning.Reclaim(c.forCalls(ctx, runData{run, c.storedData().data}), c.paced(c.settings().Backend), run); !errors.Is(err, provisioning.ErrNoLister) {
 		return err
 	}
 	return nil // there is no way to find them

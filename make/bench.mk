@@ -105,10 +105,10 @@ bench-programs:
 bench-switchover:
 	cd internal/test/e2e/cluster && $(GO) test -tags proof -count 1 -v -timeout 60m -run '^TestMeasureThePauseOfASwitchover$$' . -verify -measure
 
-# Check that a manager's cost is linear from 100 to 1,000 clusters of five, and that 200 clusters fare like one, in virtual time.
+# Check that a manager's cost is linear from 100 to 1,000 clusters of five, that hooks add little to it, and that 200 clusters fare like one, in virtual time.
 .PHONY: bench-clusters
 bench-clusters:
-	$(GO) test ./clusters -run TestMeasureManyClusters -count 1 -v -timeout 0 -measure
+	$(GO) test ./clusters -run 'TestMeasureManyClusters|TestMeasureIdleHooks' -count 1 -v -timeout 0 -measure
 	$(GO) test ./internal/test/blackbox/clusters/fleet -run 'TestTwins|BeyondItsQuota' -count 1 -v -timeout 0 -measure
 	for provider in hetzner vastai; do $(GO) -C contrib/$$provider test -run TestTwins -v -count 1 . || exit; done
 

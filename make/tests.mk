@@ -11,7 +11,7 @@ AUDITED := ./internal/test/sim/judge $(BLACKBOX)/members/wayback $(BLACKBOX)/cor
            ./internal/test/sim/scenario ./internal/scaling/reserve ./internal/test/sim/trace
 # The packages that use only virtual time, so CI can give them the CPU time that the other tests leave.
 SIMULATED := $(filter-out ./agents $(BLACKBOX)/core/basics $(BLACKBOX)/core/trouble,$(AUDITED)) \
-             $(addprefix $(BLACKBOX)/,core/defaults clusters/defaults clusters/mishaps clusters/oldstores members/tasks members/together members/switchover) ./internal/test/sim
+             $(addprefix $(BLACKBOX)/,core/defaults clusters/defaults clusters/hooks clusters/mishaps clusters/oldstores members/tasks members/together members/switchover) ./internal/test/sim
 # The packages that run real scripts, and wait for them for minutes.
 WAITING := ./members ./phonehome ./members/memberstest
 # The slowest of the other packages, which start first.

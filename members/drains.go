@@ -13,6 +13,7 @@ import (
 	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/internal/core"
 	"github.com/swactor/provisioning/internal/core/lifecycle"
+	"github.com/swactor/provisioning/internal/core/seam"
 	"github.com/swactor/provisioning/internal/core/tag"
 	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/members/internal/group"
@@ -28,7 +29,7 @@ type drains struct {
 
 // DrainNode implements [provisioning.Tenant]. A machine first waits for the groups that need it, for a program that its
 // successor can get, and for the delivery of its outputs. It then waits for its turn in a quorum, or else for its successor and its
-// disruption budget. Last, it waits for its proxies.
+// disruption budget. Last, it waits for its proxies. The hooks of a service come before and after that; see [seam.DrainStop].
 func (dr *drains) DrainNode(ctx context.Context, req provisioning.DrainNodeRequest) error {
 	if err := dr.awaitFirstLook(ctx); err != nil {
 		return err
@@ -47,9 +48,9 @@ func (dr *drains) DrainNode(ctx context.Context, req provisioning.DrainNodeReque
 	case hold.Reason != nil:
 		dr.checkHeld(ctx, req) // so that the lists show whether it is up
 	case dr.Kind.Turns() != nil:
-		hold = dr.advanceMember(req.Key)
+		hold = dr.advanceMember(req.Key, seam.DrainStopOf(ctx))
 	default:
-		hold = dr.letGo(req.Key)
+		hold = dr.letGo(req.Key, seam.DrainStopOf(ctx))
 	}
 	dr.keeper.mu.Lock()
 	defer dr.keeper.mu.Unlock()
@@ -72,7 +73,7 @@ func (dr *drains) answerDrain(key provisioning.ExternalKey, hold wait.Cause) err
 }
 
 // letGo releases a machine that is no member of a quorum, or says why it has to wait.
-func (dr *drains) letGo(key provisioning.ExternalKey) wait.Cause {
+func (dr *drains) letGo(key provisioning.ExternalKey, stop *seam.DrainStop) wait.Cause {
 	dr.keeper.mu.Lock()
 	defer dr.keeper.mu.Unlock()
 	if hold := dr.whyAwaitSuccessor(key); hold.Reason != nil {
@@ -87,10 +88,14 @@ func (dr *drains) letGo(key provisioning.ExternalKey) wait.Cause {
 			return group.Because(wait.OtherMembers, why)
 		}
 	}
-	if dr.awaitProxies(m) {
+	if !stop.IsBefore(seam.DrainHook) && dr.awaitProxies(m) {
 		return dr.ProxyWait(m, "its proxies have yet to take it out of their lists")
 	}
-	dr.Release(m, dr.Needed || dr.HasRounds)
+	if stop != nil {
+		m.Departure.Clear()
+	} else {
+		dr.Release(m, dr.Needed || dr.HasRounds)
+	}
 	return wait.Cause{}
 }
 
@@ -141,7 +146,7 @@ func (dr *drains) takeDrainsBack() (keys []provisioning.ExternalKey) {
 
 // mayStay reports whether the drain of a machine can be taken back.
 func (b *base) mayStay(m *machine.Machine) bool {
-	return !b.IsFinite && m.Leave.Requested && m.Leave.Held && b.StageOf(m) <= group.AwaitsTurn && !m.Departure.IsUnlisted()
+	return !b.IsFinite && m.Leave.Requested && b.IsUntouched(m) && !m.Departure.IsUnlisted()
 }
 
 // awaitReturns waits until the store knows that some machines stay, whose drains have been taken back. The controller does not

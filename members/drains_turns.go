@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/internal/core/seam"
 	"github.com/swactor/provisioning/internal/core/wait"
 	"github.com/swactor/provisioning/members/internal/group"
 	"github.com/swactor/provisioning/members/internal/machine"
 )
 
 // advanceMember says why a machine of a quorum has to stay, or lets it go. The concern about the machine has the exact reason.
-func (dr *drains) advanceMember(key provisioning.ExternalKey) wait.Cause {
+func (dr *drains) advanceMember(key provisioning.ExternalKey, stop *seam.DrainStop) wait.Cause {
 	dr.keeper.mu.Lock()
 	defer dr.keeper.mu.Unlock()
 	dr.roster.look()
@@ -24,8 +25,11 @@ func (dr *drains) advanceMember(key provisioning.ExternalKey) wait.Cause {
 	}
 	before := dr.Memo.Turn
 	var hold wait.Cause
-	if why := dr.whyMemberAwaitsProxies(m); why != "" {
+	if why := dr.whyMemberAwaitsProxies(m, stop); why != "" {
 		hold = dr.ProxyWait(m, why)
+	} else if stop != nil {
+		hold = group.Because(wait.OtherMembers, dr.Kind.Turns().Prepare(m))
+		stop.IsBlank = dr.Kind.Turns().HasNothingToMove(m)
 	} else {
 		hold = group.Because(wait.OtherMembers, dr.Kind.Turns().Advance(m))
 	}
@@ -37,7 +41,7 @@ func (dr *drains) advanceMember(key provisioning.ExternalKey) wait.Cause {
 
 // whyMemberAwaitsProxies is the last step in the turn of a member. With a leave command it does not wait, because clients could
 // then go on writing to a member that has handed its data over.
-func (dr *drains) whyMemberAwaitsProxies(m *machine.Machine) string {
+func (dr *drains) whyMemberAwaitsProxies(m *machine.Machine, stop *seam.DrainStop) string {
 	turns := dr.Kind.Turns()
 	stage := dr.StageOf(m)
 	if !dr.Needed || turns.HasLeaveCommand() || stage > group.HandsOver {
@@ -47,7 +51,7 @@ func (dr *drains) whyMemberAwaitsProxies(m *machine.Machine) string {
 		m.Departure.Relist() // it stays for now, so its proxies may use it again
 		return ""
 	}
-	if dr.awaitProxies(m) {
+	if !stop.IsBefore(seam.DrainHook) && dr.awaitProxies(m) {
 		return "it has its turn, and waits until its proxies have dropped it"
 	}
 	return ""

@@ -51,6 +51,8 @@ var translations = map[library.Action]translation{
 	library.Resume:          byResume,
 	library.Claim:           byClaim,
 	library.AdoptRun:        byAdoption,
+	library.SupplyData:      elsewhere,
+	library.Forget:          elsewhere,
 	library.Reclaim:         byReclaim,
 	library.RestoreStore:    byRestore,
 	library.RestoreIdentity: byRestore,

@@ -37,6 +37,7 @@ const (
 	EndInspection   Action = "EndInspection"
 	ReadLogs        Action = "ReadLogs"
 	AdoptRun        Action = "AdoptRun"
+	SupplyData      Action = "SupplyData"
 	Claim           Action = "Claim"
 )
 
@@ -63,6 +64,7 @@ const (
 const (
 	EndDrain Action = "EndDrain"
 	Reclaim  Action = "Reclaim"
+	Forget   Action = "Forget"
 	GiveUp   Action = "GiveUp"
 	Erase    Action = "Erase"
 )

@@ -76,7 +76,8 @@ func Derive(f *Facts, last Memory) (Report, Memory) {
 		v := d.ofGroup(&f.Groups[i])
 		hasMissingRemedies := whole.onlyWaits && !v.onlyWaits
 		isCause := (v.Group == f.Groups[i].ID || hasMissingRemedies) && v.Group == whole.Group // it speaks for the groups that wait for it
-		if v.Severity() > whole.Severity() || isCause && v.State == whole.State {
+		saysMore := whole.Group == "" && whole.State == condition.Progressing && f.hooks().isMerelyDue()
+		if v.Severity() > whole.Severity() || (isCause || saysMore) && v.State == whole.State {
 			whole = v
 		}
 	}
@@ -130,7 +131,8 @@ func (d *derivation) ofCluster() Verdict {
 	if !isBlocked {
 		v = d.goalOfCluster()
 	}
-	e := effort{aim: aim{deletes: d.Deleting}, trouble: d.troubleOf(d.Activity), wait: worst(d.waitOfCluster(), d.Activity.Wait)}
+	e := effort{aim: aim{deletes: d.Deleting}, trouble: d.troubleOf(d.Activity), wait: worst(d.waitOfCluster(), d.Activity.Wait, d.hooks().Wait)}
+	e.isBusy = d.hooks().Wait.Reason == wait.LateEnsure
 	if d.Deleting {
 		e.marks, e.steps = marks{-d.Status.Billed}, slices.Clone(d.Activity.Steps)
 		for i := range d.Groups {
@@ -167,7 +169,7 @@ func (d *derivation) ofGroup(g *Group) Verdict {
 // judge applies the first three rules. isOwn is false for a verdict that is taken from the cluster or another group.
 func (d *derivation) judge(g *Group) (v Verdict, isOwn bool) {
 	hasPausedItself := d.Status.Hold != "" || d.cluster.Reason == condition.StoreOutdated
-	if d.Err != nil || d.Managed && hasPausedItself {
+	if d.Err != nil || d.hooks().IsNew || d.Managed && hasPausedItself {
 		return d.cluster, false
 	}
 	if recorded := g.Presumption.Recorded; recorded != nil {

@@ -34,6 +34,8 @@ type Intent struct {
 	Managed bool
 	// Quotas is shared with the other clusters of the manager. It is nil without one.
 	Quotas *QuotaQueue
+	// Hooks is nil unless the service has some.
+	Hooks *Hooks
 }
 
 // Want is the intent for one group. A group that has been removed has only its ID.

@@ -26,9 +26,13 @@ func (f *Facts) obstacleOfCluster() (v Verdict, has bool) {
 		return blocked(condition.NotInForce, "cannot go on: %v", f.Err), true
 	case s.Hold != "":
 		return f.pause(), true
-	case s.PausedAll && (f.Deleting || f.Err != nil):
+	case s.PausedAll && (f.Deleting || f.Err != nil || f.hooks().Wait.Reason != nil):
 		return f.pause(), true
 	case f.Deleting:
+	case f.hooks().Wait.Reason == wait.LostData:
+		v = blocked(condition.StoreOutdated, "waits for %s", wait.LostData.For)
+		v.cause = wait.LostData
+		return v, true
 	case s.PauseReason != "":
 		return f.pause(), true
 	case s.Unclaimed > 0:
@@ -50,6 +54,9 @@ func (f *Facts) pause() Verdict {
 		v := blocked(condition.StoreOutdated, "is paused, because %s", why)
 		if f.Status.Hold == provisioning.HeldUnheard { // neither another store nor a resume would help
 			v.cause = wait.Unheard
+			if f.Hooks != nil && f.Status.Billed == 0 {
+				v.cause = wait.Unclaimed
+			}
 		}
 		return v
 	}

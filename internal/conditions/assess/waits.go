@@ -110,7 +110,8 @@ func (a *Activity) add(e *provisioning.Explanation, told wait.Cause, minReady ti
 			isHeldBack = isHeldBack || isObstacle(c)
 			a.Wait = worst(a.Wait, c)
 		}
-		if c.Until.After(e.Now) && !e.Paused {
+		// A job that the service knows of is progress, however long it takes.
+		if (c.Until.After(e.Now) || c.Reason == wait.DrainJob) && !e.Paused {
 			a.addTimeLimit(e, c)
 		}
 	}
@@ -155,7 +156,7 @@ func (a *Activity) addTimeLimit(e *provisioning.Explanation, c wait.Cause) {
 		if e.DrainBy.After(a.LongestDrain.EndsAt) {
 			a.LongestDrain = Drain{e.Node, e.DrainBy}
 		}
-	case wait.DrainHeld, wait.HasData, wait.NewGroups, wait.OrphanSlot:
+	case wait.DrainHeld, wait.HasData, wait.NewGroups, wait.OrphanSlot, wait.DrainHook, wait.DrainJob, wait.Deregistration:
 	default:
 		return
 	}
@@ -182,7 +183,7 @@ func withCauses(phrase string, w, trouble wait.Cause) string {
 	}
 	detail := strings.TrimSuffix(w.Detail, ".")
 	if isSaid := detail != "" && strings.Contains(phrase, detail); w.Reason != nil && !w.Reason.IsPause() && !isSaid {
-		phrase += "; " + cmp.Or(w.Node, "it") + " waits for " + w.Reason.For
+		phrase += "; " + cmp.Or(w.Node, "it") + " waits for " + w.Reason.For + describeHookDeadline(w)
 		if isQuoted := trouble.Reason != nil && strings.Contains(trouble.Detail, detail); detail != "" && !isQuoted {
 			phrase += ": " + detail
 		}

@@ -64,6 +64,7 @@ var (
 	RestoreStore    = define(action.RestoreStore, remedy{Text: "put the latest store back"})
 	AdoptRun        = define(action.AdoptRun, remedy{Text: "delete the new cluster unless you need its data, and adopt the forgotten run", Func: "Manager.Adopt"})
 	RestoreHome     = define(action.RestoreHome, remedy{Text: "if this service is no copy, let the machines reach it at their address and with their secret"})
+	SupplyData      = define(action.SupplyData, remedy{Text: "adopt the run with its latest spec and its Data", Func: "Manager.Adopt"})
 	Claim           = define(action.Claim, remedy{Text: "claim the machines, if you are sure that no other service has them", Func: "Manager.Claim"})
 	RestoreIdentity = define(action.RestoreIdentity, remedy{Text: "put back the identity.pem with which the machines were rented"})
 	RaiseRate       = define(action.RaiseRate, remedy{Text: "let the service make more calls, in its rate limiter or its limit of operations in flight"})
@@ -105,6 +106,7 @@ func WrittenFor(reader wording.Reader, all []condition.Remedy) []condition.Remed
 var (
 	EndDrain = define(action.EndDrain, remedy{Text: "end the drain at once, which kills the work on that machine", Func: "Controller.Lost", Erases: true})
 	Reclaim  = define(action.Reclaim, remedy{Text: "reclaim the forgotten run, which erases its disks", Func: "provisioning.Reclaim", Erases: true})
+	Forget   = define(action.Forget, remedy{Text: "forget the cluster, which leaves behind whatever its deletion has not removed", Func: "Manager.Forget", Erases: true})
 	GiveUp   = define(action.GiveUp, remedy{Text: "give the machine up, which erases its disk", Func: "Controller.Lost", Erases: true})
 	Erase    = define(action.Erase, remedy{Text: "set the count to 0 and erase the group, with its data", Func: "members.Erase", Erases: true})
 )

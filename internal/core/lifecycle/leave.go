@@ -117,6 +117,9 @@ type Leave struct {
 
 	// AwaitsProxies says that its drain is held only until its proxies have dropped it.
 	AwaitsProxies bool
+	// GivenToHook says that the hook Drain of its service may have been called, so it does not return. AwaitsEnsure says that
+	// it is free to go once the service has seen it leave.
+	GivenToHook, AwaitsEnsure bool
 }
 
 var plannedReasons = []provisioning.LeaveReason{"undesired", "drained", "outdated", "aged", "outranked"}
@@ -129,6 +132,8 @@ func leaveOf(m *provisioning.ManagedNode) Leave {
 		Why: whyOf(l.Reason), Deleting: m.Intent == provisioning.Deleting,
 		Held: l.Held != "", Busy: l.Busy, Kept: !l.KeptUntil.IsZero(), Exited: l.Exited, HadWork: l.HadWork,
 		AwaitsProxies: l.HeldTag == tag.AwaitsProxies,
+		GivenToHook:   l.HookTag >= tag.HookAsked,
+		AwaitsEnsure:  l.HeldTag == tag.AwaitsEnsure,
 		LockedOut:     m.Record.Connection == nil && !l.StoodSince.IsZero() && l.Held == "",
 		LeaseEndsAt:   m.Record.Loss.LeaseEndsAt, LeaseOver: l.LeaseOver,
 	}

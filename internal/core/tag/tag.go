@@ -50,6 +50,14 @@ const (
 
 	ByService // the user's service has accused the machine, so its good reports and checks do not refute that
 	ByTenant  // a keeper or a scaler suspects the machine, and has no more exact tag
+
+	// These are for a drain that a hook of the service holds. They are in the order of their strength.
+
+	AwaitsEnsure // the lists show the machine as leaving, and no Ensure has succeeded since
+	HookAsked    // Drain has yet to answer
+	HookFails    // it has returned an error
+	HookWorks    // that error is an ErrStillWorking
+	HookHolds    // it is an ErrDrainHeld
 )
 
 var names = [...]string{
@@ -59,6 +67,7 @@ var names = [...]string{
 	AwaitsProxies: "AwaitsProxies", DataUnasked: "DataUnasked", DataTenantBusy: "DataTenantBusy", DataRetained: "DataRetained",
 	DataHeldAtZero: "DataHeldAtZero", DataFlagged: "DataFlagged", TenantGone: "TenantGone", LimiterStuck: "LimiterStuck",
 	ByService: "ByService", ByTenant: "ByTenant",
+	AwaitsEnsure: "AwaitsEnsure", HookAsked: "HookAsked", HookFails: "HookFails", HookWorks: "HookWorks", HookHolds: "HookHolds",
 }
 
 // String returns the name of the tag.
@@ -89,6 +98,9 @@ func BlamesOwnLimiter(t Tag) bool { return GotNoTurn(t) || t == LimiterStuck }
 
 // GotNoTurn reports whether a call never got past our own rate limiter, so that the provider is not to blame.
 func GotNoTurn(t Tag) bool { return t == NoTurn || t == StoppedInLine }
+
+// IsOfHook reports whether a hold is that of a hook of the service.
+func IsOfHook(t Tag) bool { return AwaitsEnsure <= t && t <= HookHolds }
 
 // Mark returns an error that wraps err, has its text, and carries t.
 func Mark(t Tag, err error) error { return &marked{t, err} }

@@ -58,6 +58,9 @@ var notForOperators = []string{
 	"internal/scaling/sizing/tenant.go Check", "internal/scaling/reserve/keeper.go noStopper",
 	"contrib/ec2/access.go checkNetwork", "contrib/ec2/userdata.go addUserData", "contrib/gce/boot.go bootEntry",
 
+	// Only the author of a hook can act on these.
+	"clusters/check.go warning", "clusters/data.go errDataOvertaken", "clusters/data.go whyNoData", "clusters/ensure.go errNotFinalized",
+
 	// provisiond packs by patterns of its own, so only the author of a Program gets these.
 	"internal/format/checkout/pack.go Pack", "internal/format/checkout/pack.go Settle", "internal/format/checkout/pack.go whyCommandFails",
 

@@ -94,7 +94,8 @@ func (v *View) WhyNotSpared(m *machine.Machine, successors Successors) string {
 // staysAtWork reports whether a machine works, and is not about to stop or restart. It still counts while a drain that a person
 // has asked for is held.
 func (v *View) staysAtWork(m *machine.Machine) bool {
-	isLetGo := m.Leave.Busy || m.Departure.IsReleased() || m.Departure.IsUnlisted()
+	isWithHooks := m.Departure.IsCleared() || m.Leave.GivenToHook || m.Leave.AwaitsEnsure
+	isLetGo := m.Leave.Busy || m.Departure.IsReleased() || m.Departure.IsUnlisted() || isWithHooks
 	goesAnyway := m.Leaves() && !m.Leave.Requested
 	_, mayRestart := v.permitOf(m)
 	return m.Passes(v.Now) && !isLetGo && !goesAnyway && !mayRestart && !v.mayBeRestarting(m)

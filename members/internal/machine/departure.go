@@ -27,6 +27,7 @@ type Departure struct {
 	HeldFor wait.Cause
 
 	state    departureState
+	cleared  bool
 	leftFrom int
 	stopping clock.Stopwatch // since its StopTime began
 	mute     clock.Stopwatch // it is watched, and has neither confirmed its drain nor reported
@@ -80,6 +81,11 @@ func (d *Departure) Unlist(now clock.Instant) { d.unlisted.Set(true, now) }
 
 // Relist gives the machine back to its proxies.
 func (d *Departure) Relist() { d.unlisted = clock.Stopwatch{} }
+
+// Clear notes that the group can spare the machine, which now waits for the hooks of a service.
+func (d *Departure) Clear() { d.cleared = true }
+
+func (d *Departure) IsCleared() bool { return d.cleared }
 
 // Release lets the drain go on to the backend.
 func (d *Departure) Release(slots int) { d.state, d.leftFrom = departureReleased, slots }
@@ -138,6 +144,7 @@ func (d *Departure) NoteCheck(r Result) { d.check = r }
 
 func (d *Departure) comeBack() {
 	d.stopping, d.check, d.overdue = clock.Stopwatch{}, Untried, false
+	d.cleared = false
 	d.Relist()
 	if d.IsReleased() {
 		d.state = departureKept

@@ -21,10 +21,15 @@ import (
 
 // managerProgram applies the settings to the controller of each cluster.
 func managerProgram(settings ...setting) program {
+	return managerProgramWith(func(*clusters.Config) {}, settings...)
+}
+
+// managerProgramWith also lets edit change the configuration of the manager.
+func managerProgramWith(edit func(*clusters.Config), settings ...setting) program {
 	return program{install: installMembers, open: func(w *world) process {
 		backend, err := phonehome.New(w.cloud, home)
 		w.must(err)
-		manager, err := clusters.Open(w.ctx, clusters.Config{
+		config := clusters.Config{
 			Backend:     backend,
 			Store:       w.store,
 			Logger:      w.logger(),
@@ -35,7 +40,9 @@ func managerProgram(settings ...setting) program {
 					*config = set(w, *config)
 				}
 			},
-		})
+		}
+		edit(&config)
+		manager, err := clusters.Open(w.ctx, config)
 		w.must(err)
 		w.service = manager
 		return process{

@@ -22,6 +22,7 @@ var scenarios = slices.Concat(
 	hookScenarios,
 	repairScenarios,
 	originScenarios,
+	serviceScenarios,
 	blameScenarios,
 	outputScenarios,
 )
