@@ -45,7 +45,7 @@ var mayRecognize = []string{
 	"agents/slurm/nodes.go closedBy",
 
 	// These are the constants of an enumeration, which no later process reads.
-	"state_fold.go isStaleReason",
+	"state_fold.go isStaleReason", "pass_input.go fold",
 
 	// These are messages of the standard library.
 	"cmd/provisiond/internal/cli/misuse.go explainUsageError", "cmd/provisiond/internal/control/client.go send",
