@@ -191,7 +191,8 @@ func (c *cluster) hasListed(ctx context.Context, s *snapshot) bool {
 }
 
 // isActive reports whether Ensure and Check may be called with a snapshot whose controller has listed its machines.
-func (s *snapshot) isActive(status *provisioning.Status) bool {
+func (s *snapshot) isActive() bool {
 	isStored := !errors.Is(s.err, provisioning.ErrStore)
-	return s.entry.Stage == living && isStored && !status.PausedAll && !s.doubtsStore()
+	isPaused := s.controller.Driver().Paused() && s.controller.Status().PausedAll // The first test is much cheaper.
+	return s.entry.Stage == living && isStored && !isPaused && !s.doubtsStore()
 }

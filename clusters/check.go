@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/swactor/provisioning"
+	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/core/lifecycle"
 )
 
@@ -58,8 +59,7 @@ func (c *cluster) check(life context.Context) {
 
 	var unhealthy map[provisioning.ExternalKey]string
 	hasResult := false
-	status := s.controller.Status()
-	if s.isActive(&status) {
+	if s.isActive() {
 		var err error
 		unhealthy, err = callLimited(life, c, "Check", &k.lane, func(ctx context.Context) (map[provisioning.ExternalKey]string, error) {
 			return c.manager.config.Check(ctx, c.name, s.export())
@@ -74,7 +74,7 @@ func (c *cluster) check(life context.Context) {
 		unhealthy = nil
 		h.locked(func() { hasResult = time.Since(k.answeredAt) >= accusationLife })
 	}
-	if mayHaveSuspects := status.Up < status.Billed; hasResult && (len(unhealthy) > 0 || mayHaveSuspects) {
+	if mayHaveSuspects := s.report.Whole.State != condition.Ready; hasResult && (len(unhealthy) > 0 || mayHaveSuspects) {
 		accuse(s.controller, unhealthy)
 	}
 }

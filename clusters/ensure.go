@@ -45,7 +45,6 @@ type ensuring struct {
 type view struct {
 	specs   uint64
 	members []members.Member
-	billed  int // so that it also learns of the end of a machine that has never had an address
 }
 
 // viewOf returns the zero view if there is no Ensure to call.
@@ -53,7 +52,7 @@ func (c *cluster) viewOf(s *snapshot) view {
 	if c.manager.config.Ensure == nil || s.controller == nil || s.entry.Stage != living {
 		return view{}
 	}
-	v := view{specs: s.specs, billed: s.controller.Status().Billed}
+	v := view{specs: s.specs}
 	for id := range s.entry.groups().inOrder() {
 		v.members = append(v.members, members.List(s.controller, id)...)
 	}
@@ -68,7 +67,7 @@ func (c *cluster) noteView(s *snapshot, present view) {
 		return
 	}
 	hasOtherSpec := present.specs != e.view.specs
-	if !hasOtherSpec && present.billed == e.view.billed && slices.Equal(present.members, e.view.members) {
+	if !hasOtherSpec && slices.Equal(present.members, e.view.members) {
 		return
 	}
 	e.view = present
@@ -190,11 +189,11 @@ func (c *cluster) snapshotForEnsure(ctx context.Context) (_ *snapshot, obstacle 
 	if !c.hasListed(ctx, s) {
 		return nil, wait.FirstList
 	}
-	switch status := s.controller.Status(); {
-	case s.entry.AwaitsEnsure && hasForgotten(status):
+	switch {
+	case s.entry.AwaitsEnsure && hasForgotten(s.controller.Status()):
 		// The store is from before the first success. Another first call might make a second key for a living database.
 		return nil, wait.LostData
-	case !s.isActive(&status):
+	case !s.isActive():
 		return nil, nil
 	}
 	return s, nil
