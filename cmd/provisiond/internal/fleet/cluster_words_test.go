@@ -48,6 +48,7 @@ func TestThePlanSaysWhatHappensToACluster(t *testing.T) {
 		{was: single, is: single, replaces: true, want: "g: a quorum of one or two can spare no member.*drain -force.*"},
 		{was: single, is: strings.Replace(single, "}", ", userDataFile: new}", 1), want: "g: only a new machine gets the new user data.*drain -force.*"},
 		{was: quorum, is: strings.Replace(quorum, "}", ", leaveCommand: [a]}", 1), want: "g: leaveCommand changes, also for the machines that run."},
+		{was: plain + app, is: plain + strings.Replace(app, "}", ", after: [g]}", 1), want: `app: after changes from \[\] to \[g\].*`},
 		{was: single, is: switching(single), replaces: true, want: "g: leaveCommand.*\ng: switchover is turned on.*\ng: the members are replaced in turn. Each successor copies.*"},
 		{was: switching(quorum), is: switching(single), want: "g: the count falls from 5 to 1. The members hand over and leave in turn, and the others keep the data."},
 		{was: switching(single), is: single, want: "g: leaveCommand.*\ng: switchover is turned off.*"},

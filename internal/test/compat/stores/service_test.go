@@ -1,4 +1,4 @@
-// This file has the scenario of a manager whose service has hooks.
+// This file has the scenarios of a manager whose service has hooks, or releases a machine.
 
 package stores
 
@@ -16,6 +16,7 @@ var errLocked = errors.New("the zone is locked")
 
 var serviceScenarios = []scenario{
 	{name: "held-by-hooks", program: withHooks(p.ErrDrainHeld), upgraded: new(withHooks(errLocked)), reach: waitForEachHook, then: keepWaiting},
+	{name: "released-machine", program: managerProgram(), reach: releaseFirst, then: repeatRelease},
 }
 
 // withHooks is a manager whose Ensure fails for the cluster "new", and whose Finalize always does.
@@ -55,4 +56,22 @@ func keepWaiting(w *world) {
 	w.assert(time.Since(madeAt) > 71*time.Minute, "the cluster has its first data")
 	all := w.manager().Conditions()
 	w.assert(all["shop"].Reason == "DrainHeld" && all["new"].Reason == "HookWaits" && all["deleted"].Reason == "HookWaits", "each cluster waits for its hook")
+}
+
+func releaseFirst(w *world) {
+	w.reach("shop", clusters.Groups{"web": running("serve", 3, "")})
+	shop, err := w.manager().Get("shop")
+	w.must(err)
+	w.must(w.manager().Release(w.ctx, "shop", members.List(shop.Controller, "web")[0].Key))
+	w.wait(5 * time.Minute)
+}
+
+func repeatRelease(w *world) {
+	shop, err := w.manager().Get("shop")
+	w.must(err)
+	second := members.List(shop.Controller, "web")[0]
+	first := p.ExternalKey{Run: shop.RunID, Node: "web-0", Attempt: second.Key.Attempt - 1}
+	w.must(w.manager().Release(w.ctx, "shop", first))
+	w.reach("shop", clusters.Groups{"web": running("serve", 2, "")})
+	w.assert(members.List(shop.Controller, "web")[0].Index == 1, "the gap stays")
 }

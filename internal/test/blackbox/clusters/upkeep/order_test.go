@@ -1,6 +1,7 @@
 package upkeep_test
 
 import (
+	"bytes"
 	"errors"
 	"strings"
 	"testing"
@@ -93,6 +94,8 @@ func TestEachKindIsWaitedFor(t *testing.T) {
 
 func TestGroupsWithoutAProgramKeepTheirOrder(t *testing.T) {
 	play(t, func(w *world) {
+		var journal bytes.Buffer
+		w.Config.Configure = func(_ string, config *provisioning.ControllerConfig) { config.Journal = &journal }
 		w.useAgents()
 		build := func(image string) groups {
 			return groups{"cp": agents(3, image), "w": after(agents(2, image), "cp")}
@@ -106,6 +109,10 @@ func TestGroupsWithoutAProgramKeepTheirOrder(t *testing.T) {
 		}
 		w.ready()
 		require.Zero(t, w.live(workers...))
+
+		require.NoError(t, w.Stop())
+		_, err := provisioning.Replay(&journal)
+		require.NoError(t, err, "the journal has the order")
 	})
 }
 
