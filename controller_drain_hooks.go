@@ -47,6 +47,17 @@ func (b *drainingBackend) askHooks(ctx context.Context, req DrainNodeRequest) er
 	return b.takeStep(ctx, req, seam.EnsureHook, func() error { return b.awaitEnsure(ctx, req, d) })
 }
 
+// needsHookBeforeCancel reports whether a machine needs a drain although it has never been ready. Its
+// command may have got work before any check has passed.
+func (b *drainingBackend) needsHookBeforeCancel(req CancelBootstrapRequest) bool {
+	if b.hooks.Drain == nil || !req.undrained || req.Endpoint == nil {
+		return false
+	}
+	group, _, _ := req.Key.Node.split()
+	keeper, isKept := seam.As[interface{ MayHaveStarted(ExternalKey) bool }](b.tenants.tenantOf(group))
+	return isKept && keeper.MayHaveStarted(req.Key)
+}
+
 // takeStep calls step if the tenant lets the machine go as far as that.
 func (b *drainingBackend) takeStep(ctx context.Context, req DrainNodeRequest, hook seam.Hook, step func() error) error {
 	stop := &seam.DrainStop{Before: hook}

@@ -54,6 +54,15 @@ func (n *node) recordAccuser(o *Observation) {
 	}
 }
 
+// demandConfirmation lets an accusation of a checked node take effect only with another report, or a
+// failed check, after its tolerance. An accusation outlasts good checks for most of that time, so a
+// problem of three minutes would otherwise cost the machine.
+func (n *node) demandConfirmation() {
+	if n.loss.isAccusation() && !n.isLeaving() {
+		n.loss.checked = true
+	}
+}
+
 // isHeldOnAccusation reports whether n has to leave because of an accusation, and its tenant still holds it.
 func (n *node) isHeldOnAccusation() bool {
 	return n.hasDrainHold() && n.leaving.why == leavesSuspected && n.failedTag == tag.ByService

@@ -57,6 +57,15 @@ func (dr *drains) DrainNode(ctx context.Context, req provisioning.DrainNodeReque
 	return dr.answerDrain(req.Key, hold)
 }
 
+// MayHaveStarted reports whether the command of a machine may have run. The controller asks before it cancels a boot, if the
+// service has a hook Drain.
+func (dr *drains) MayHaveStarted(key provisioning.ExternalKey) bool {
+	dr.keeper.mu.Lock()
+	defer dr.keeper.mu.Unlock()
+	m := dr.ByKey[key]
+	return m != nil && m.MayHaveStarted()
+}
+
 // answerDrain returns the error of a hold, or nil for the zero Cause. It notes the cause for the condition of the group.
 func (dr *drains) answerDrain(key provisioning.ExternalKey, hold wait.Cause) error {
 	if m := dr.ByKey[key]; m != nil {

@@ -63,7 +63,7 @@ func (me *memos) storeMemo(ctx context.Context, c *provisioning.Controller) (err
 
 // announceHandover compares the memo that has just been stored with the one before it.
 func (me *memos) announceHandover(was *group.Memo) {
-	if !me.Switchover {
+	if !me.Switchover || !me.Kind.Turns().HasLeaveCommand() {
 		return
 	}
 	announce := func(message string, turn group.Turn) {

@@ -132,9 +132,10 @@ func (d *derivation) ofCluster() Verdict {
 		v = d.goalOfCluster()
 	}
 	e := effort{aim: aim{deletes: d.Deleting}, trouble: d.troubleOf(d.Activity), wait: worst(d.waitOfCluster(), d.Activity.Wait, d.hooks().Wait)}
+	e.steps = slices.Clone(d.Activity.Steps)
 	e.isBusy = d.hooks().Wait.Reason == wait.LateEnsure
 	if d.Deleting {
-		e.marks, e.steps = marks{-d.Status.Billed}, slices.Clone(d.Activity.Steps)
+		e.marks = marks{-d.Status.Billed}
 		for i := range d.Groups {
 			e.steps, e.isBusy = append(e.steps, d.Groups[i].Steps...), e.isBusy || d.Groups[i].Busy
 			e.wait = worst(e.wait, d.waitOf(&d.Groups[i]))

@@ -56,7 +56,7 @@ type Facts struct {
 	Now    time.Time
 	Status provisioning.Status // zero without a controller
 	Groups []Group             // one for each Want
-	// Activity is that of all slots, including orphans.
+	// Activity is that of all slots in a deletion, including orphans. Otherwise it has only the orphans that a hook holds.
 	Activity     Activity
 	ListError    string
 	ListErrorTag tag.Tag

@@ -3,6 +3,9 @@
 package assess
 
 import (
+	"slices"
+
+	"github.com/swactor/provisioning"
 	"github.com/swactor/provisioning/condition"
 	"github.com/swactor/provisioning/internal/conditions/wording"
 	"github.com/swactor/provisioning/internal/core/wait"
@@ -24,6 +27,18 @@ func (i *Intent) hooks() Hooks {
 		return Hooks{}
 	}
 	return *i.Hooks
+}
+
+// mayAwaitHooks reports whether a hook may hold the cluster back although each group is ready. An orphan is in no group.
+func (f *Facts) mayAwaitHooks() bool {
+	return f.Hooks != nil && (f.Hooks.Wait.Reason != nil || f.Status.Orphans > 0)
+}
+
+func (f *Facts) isHeldByHook(e *provisioning.Explanation) bool {
+	isOfDrain := func(w provisioning.Wait) bool {
+		return w.Reason == wait.DrainHook.Name || w.Reason == wait.DrainJob.Name
+	}
+	return f.Hooks != nil && slices.ContainsFunc(e.Waits(), isOfDrain)
 }
 
 // goal returns the verdict on a cluster that lacks nothing but a hook.

@@ -4,6 +4,7 @@ package lifecycle
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/swactor/provisioning"
@@ -120,6 +121,9 @@ type Leave struct {
 	// GivenToHook says that the hook Drain of its service may have been called, so it does not return. AwaitsEnsure says that
 	// it is free to go once the service has seen it leave.
 	GivenToHook, AwaitsEnsure bool
+	// HookWorks says that Drain holds it with a job. HookRefusal is the text of a hold for any other error of Drain, or "".
+	HookWorks   bool
+	HookRefusal string
 }
 
 var plannedReasons = []provisioning.LeaveReason{"undesired", "drained", "outdated", "aged", "outranked"}
@@ -134,9 +138,18 @@ func leaveOf(m *provisioning.ManagedNode) Leave {
 		AwaitsProxies: l.HeldTag == tag.AwaitsProxies,
 		GivenToHook:   l.HookTag >= tag.HookAsked,
 		AwaitsEnsure:  l.HeldTag == tag.AwaitsEnsure,
+		HookWorks:     l.HeldTag == tag.HookWorks,
+		HookRefusal:   hookRefusalOf(l),
 		LockedOut:     m.Record.Connection == nil && !l.StoodSince.IsZero() && l.Held == "",
 		LeaseEndsAt:   m.Record.Loss.LeaseEndsAt, LeaseOver: l.LeaseOver,
 	}
+}
+
+func hookRefusalOf(l *provisioning.Leaving) string {
+	if l.HeldTag != tag.HookFails && l.HeldTag != tag.HookHolds {
+		return ""
+	}
+	return strings.TrimPrefix(l.Held, provisioning.ErrDrainHeld.Error()+": ")
 }
 
 // IsDecided reports whether the node has a reason to leave, or is being deleted. An old store may lack the reason.

@@ -37,7 +37,7 @@ const (
 // A DrainStop asks a keeper whether a machine may go as far as a step of the service. The keeper does not let it go in that call.
 type DrainStop struct {
 	Before Hook
-	// IsBlank is set by the keeper for a member of a quorum that has never had data, so that there is nothing to drain.
+	// IsBlank is set by the keeper for a member of a quorum whose command has never started, so that there is nothing to drain.
 	IsBlank bool
 }
 

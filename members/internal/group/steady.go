@@ -50,8 +50,10 @@ func (v *View) NotApplied(m *machine.Machine) string {
 // SteadyAfter returns how long a machine has to be healthy before others may rely on it. MinReadySeconds can lengthen that time.
 func (v *View) SteadyAfter() time.Duration { return max(SteadyTime, v.minReady) }
 
-func (v *View) isSteady(m *machine.Machine) bool {
-	return v.IsHealthy(m) && !v.mayBeRestarting(m) && m.Health.WellFor() >= v.SteadyAfter()
+func (v *View) isSteady(m *machine.Machine) bool { return v.IsHealthy(m) && v.hasStayedWell(m) }
+
+func (v *View) hasStayedWell(m *machine.Machine) bool {
+	return !v.mayBeRestarting(m) && m.Health.WellFor() >= v.SteadyAfter()
 }
 
 func (v *View) mayBeRestarting(m *machine.Machine) bool {

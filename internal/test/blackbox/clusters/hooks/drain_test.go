@@ -221,9 +221,75 @@ func TestAMemberThatIsOffKeepsTheDiskThatDrainHolds(t *testing.T) {
 		w.Machines.PowerOff(old[1])
 		time.Sleep(90 * time.Minute)
 		require.Equal(w.t, 3, w.live(old...))
-		require.Contains(w.t, w.now().Condition.Message, moving)
+		c := w.now().Condition
+		require.Contains(w.t, c.Message, moving)
+		require.Equal(w.t, "SwitchOn", c.Remedies[0].Action)
 		w.now().Controller.Lost(old[1].Token(), "a person gives it up")
 		w.ready()
+	})
+}
+
+// A database may give shards to a member before its check passes.
+func TestAMachineThatHasNeverBeenHealthyIsDrained(t *testing.T) {
+	verify.Slow(t)
+	each(t, []string{"plain", "quorum"}, func(w *world, kind string) {
+		m := w.move(20*time.Minute, errWorking)
+		old := w.reach(ofKind(kind, 3))
+		w.isSick.Store(new(func(k key) bool { return !slices.Contains(old, k) }))
+		w.apply(ofKind(kind, 4))
+		w.until(time.Minute, func() bool { return len(w.keys()) == 4 })
+		newcomer := w.keys()[3]
+		w.until(time.Hour, func() bool { return w.live(newcomer) == 0 })
+		m.requireNoLoss(w, []key{newcomer})
+	})
+}
+
+func TestAMachineThatHasNeverReportedIsNotDrained(t *testing.T) {
+	verify.Slow(t)
+	each(t, []string{"plain", "quorum"}, func(w *world, kind string) {
+		m := w.move(never, errHeld)
+		old := w.reach(ofKind(kind, 3))
+		w.Cut(func(k key) bool { return !slices.Contains(old, k) })
+		w.apply(ofKind(kind, 4))
+		w.until(time.Minute, func() bool { return len(w.keys()) == 4 })
+		newcomer := w.keys()[3]
+		w.until(35*time.Minute, func() bool { return w.live(newcomer) == 0 })
+		require.Empty(w.t, m.asked(newcomer))
+	})
+}
+
+// The new program may be what lets the shards move.
+func TestAQuorumDeploysWhileDrainHoldsAMember(t *testing.T) {
+	verify.Slow(t)
+	each(t, []string{"quorum", "switchover"}, func(w *world, kind string) {
+		m := w.move(never, errHeld)
+		old := w.reach(ofKind(kind, 4))
+		g := ofKind(kind, 3)
+		w.apply(g)
+		w.until(5*time.Minute, func() bool { return len(m.asked(old...)) == 1 })
+		g.Members.Program.Env = map[string]string{"WATERMARK": "95"}
+		w.apply(g)
+		w.until(20*time.Minute, func() bool {
+			down := slices.DeleteFunc(members.List(w.now().Controller, "w"), func(m members.Member) bool { return m.State == members.Up })
+			require.LessOrEqual(w.t, len(down), 1)
+			return w.gotSignal(old[0]) && w.gotSignal(old[1]) && w.gotSignal(old[2])
+		})
+		require.Equal(w.t, 4, w.live(old...))
+		m.set(0, nil)
+		w.ready()
+	})
+}
+
+func TestAnAccusedMachineStaysSuspectedDuringItsDrain(t *testing.T) {
+	verify.Slow(t)
+	each(t, []string{"plain", "quorum"}, func(w *world, kind string) {
+		s := w.serve()
+		m := w.move(never, errWorking)
+		old := w.reach(ofKind(kind, 3))
+		s.accuse(old[1])
+		w.until(30*time.Minute, func() bool { return len(m.asked(old...)) == 1 })
+		time.Sleep(time.Minute)
+		require.Equal(w.t, members.Suspected, members.List(w.now().Controller, "w")[1].State)
 	})
 }
 

@@ -203,6 +203,25 @@ func TestAnAdoptedClusterCanBeDeletedWithoutResume(t *testing.T) {
 	})
 }
 
+func TestAForgottenMachineThatDrainHoldsIsInTheCondition(t *testing.T) {
+	verify.Slow(t)
+	play(t, func(w *world) {
+		m := w.move(never, errHeld)
+		w.reach(group(2))
+		old := w.store().Backup()
+		w.reach(group(3))
+		w.apply(group(2))
+		latest := w.now()
+		w.restartOn(old)
+		w.adoptAndResume(latest)
+		time.Sleep(40 * time.Minute)
+		w.requireWait(condition.Stalled, wait.DrainHook, moving)
+		m.set(0, nil)
+		w.ready()
+		w.until(5*time.Minute, func() bool { return w.Cloud.LiveTotal() == 2 })
+	})
+}
+
 // The name of a cluster was deleted and used again after the backup. Its DNS name has the mark of the run.
 func TestARestoreKeepsTheNameOfTheSuccessor(t *testing.T) {
 	verify.Slow(t)

@@ -67,14 +67,26 @@ func TestAnAccusationMayBeRepeatedEveryFewMinutes(t *testing.T) {
 	}
 }
 
+func TestAnAccusationThatHasCeasedCostsNoMachine(t *testing.T) {
+	playEach(t, []string{"plain", "quorum"}, func(w *world, kind string) {
+		w.reach(groups{"w": ofKind(kind, 3, "v1")})
+		old := w.keys("w")
+		w.accuse(old[1], time.Minute, 7*time.Minute)
+		time.Sleep(12 * time.Minute)
+		require.Equal(w.T, condition.Ready, w.now().Condition.State, w.now().Condition.Message)
+		require.Equal(w.T, old, w.keys("w"))
+	})
+}
+
 func TestAnAccusationSurvivesARestart(t *testing.T) {
 	play(t, func(w *world) {
 		w.reach(groups{"w": servers(3, "v1")})
 		machine := w.keys("w")[1]
 		w.accuse(machine, 30*time.Second, 7*time.Minute)
 		w.Start()
-		time.Sleep(5 * time.Minute)
-		require.Zero(t, w.live(machine))
+		time.Sleep(4 * time.Minute)
+		w.accuse(machine, time.Minute, time.Minute) // Its tolerance has run on, so one more report is enough.
+		require.Zero(w.T, w.live(machine))
 	})
 }
 
