@@ -53,6 +53,10 @@ demo-library: ## run the four examples that show what the library does
 demo-operator: have-kubernetes ## run examples/operator with a real API server, two replicas and local machines
 	cd examples/operator && $(GO) run ./demo
 
+.PHONY: demo-kubernetes
+demo-kubernetes: have-control-planes ## run examples/kubernetes on local machines: a cluster is created, resized and deleted
+	@GO=$(GO) examples/kubernetes/demo.sh
+
 # -short makes examples, race, e2e and cross shorter, as in .ci/run
 SHORT ?=
 # The other modules of this repository. Code of internal/test/bench/peers that takes
@@ -76,7 +80,7 @@ SAMPLED := ./members ./members/internal/quorum $(PROOFS)
 # The shell files that make lint checks.
 SHELLCHECKED := .ci/run .ci/install $(wildcard phonehome/scripts/*.sh members/scripts/*.sh internal/supervise/shell/*.sh) phonehome/localmachine/machine.sh examples/runners/agent.sh $(wildcard agents/*.sh) contrib/github/start.sh agents/gitea/start.sh \
                 $(wildcard internal/test/e2e/jobsystems/testdata/bin/* internal/test/e2e/jobsystems/testdata/image/* internal/test/e2e/cluster/testdata/bin/* internal/test/e2e/cluster/testdata/*/*.sh) internal/tools/tidy.sh cmd/provisiond/demo.sh \
-                $(wildcard cmd/provisiond/examples/*.sh cmd/provisiond/examples/*/*.sh agents/slurm/*.sh examples/dbaas/etcd/*.sh) internal/test/e2e/guest/mirror.sh internal/test/e2e/guest/untidy.sh internal/test/e2e/guest/kernel/disk.sh contrib/command/testdata/jobs.sh
+                $(wildcard cmd/provisiond/examples/*.sh cmd/provisiond/examples/*/*.sh agents/slurm/*.sh examples/dbaas/etcd/*.sh examples/kubernetes/*.sh examples/kubernetes/scripts/*.sh) internal/test/e2e/guest/mirror.sh internal/test/e2e/guest/untidy.sh internal/test/e2e/guest/kernel/disk.sh contrib/command/testdata/jobs.sh
 # $(call chosen,NAMES) is ONLY, and stops make if that has a word that is not among NAMES.
 chosen = $(if $(filter-out $(1),$(ONLY)),$(error ONLY="$(ONLY)": choose from $(1)),$(ONLY))
 
@@ -99,6 +103,11 @@ have-kubernetes:
 	@command -v etcd >/dev/null || { echo "etcd is missing: install Debian's package etcd-server"; exit 1; }
 	@for program in kube-apiserver kube-controller-manager kubectl; do command -v $$program >/dev/null || { \
 		echo "$$program is missing: run micromamba create -p DIR -c conda-forge kubernetes=1.34.3, and add DIR/bin to the PATH"; exit 1; }; done
+
+.PHONY: have-control-planes
+have-control-planes:
+	@for program in etcd etcdctl haproxy openssl kubectl kwok kubeadm-1.33.4 kubeadm-1.34.3; do PATH=$$PATH:/usr/sbin command -v $$program >/dev/null || { \
+		echo "$$program is missing: examples/kubernetes/README.md says how to install it"; exit 1; }; done
 
 .PHONY: tidy-check
 tidy-check:

@@ -46,7 +46,7 @@ func TestUserBuild(t *testing.T) {
 	}
 	env := userEnv(t, proxy, "none")
 	t.Run("README", func(t *testing.T) { runReadme(t, env) })
-	for _, name := range []string{"host", "processes", "dbaas", "operator", "sshfleet", "runners"} {
+	for _, name := range []string{"host", "processes", "dbaas", "kubernetes", "operator", "sshfleet", "runners"} {
 		t.Run(name, func(t *testing.T) { copyOut(t, env, dir+"/examples/"+name) })
 	}
 	for _, file := range files {
