@@ -1,7 +1,7 @@
 # Tests with real servers
 
 # What ONLY can choose. Each is a target NAME-test.
-SUITES := providers guest agents queues cluster crash replicas pgstore fleet ssh kube
+SUITES := providers guest agents queues cluster crash replicas pgstore fleet ssh kube kubernetes
 # The parts whose real servers make e2e leaves out. .ci/run gets them from internal/tools/unchanged.
 SKIP :=
 # $(call unless-skipped,PARTS,TEXT) is TEXT, or nothing if SKIP names all of those parts.
@@ -121,3 +121,9 @@ ssh-test:
 kube-test: have-kubernetes
 	@printf '%s\n' $(call unless-skipped,operator,examples/operator) $(call unless-skipped,kube,contrib/kube) | \
 		xargs -P 2 -I{} $(GO) -C {} test -tags apiserver -count 1 -parallel 4 -timeout 60m $(SHORT) ./...
+
+# Create, resize, upgrade and delete the clusters of examples/kubernetes (needs root, and what make demo-kubernetes needs).
+# Go would not notice a change of the servers, so no result is cached.
+.PHONY: kubernetes-test
+kubernetes-test: $(call unless-skipped,kubernetes,have-control-planes)
+	$(call unless-skipped,kubernetes,cd examples/kubernetes && $(GO) test -tags apiserver -count 1 -parallel 4 -timeout 60m $(SHORT) .)

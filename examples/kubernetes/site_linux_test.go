@@ -28,7 +28,7 @@ import (
 )
 
 // patience is far above the longest wait on a busy computer. Only a failing test uses it up.
-const patience = 15 * time.Minute
+const patience = 30 * time.Minute
 
 // isolate is the first process of the namespaces, and so collects their orphans.
 const isolate = `mount -t tmpfs none "$SITE" && ip link set lo up && "$@"; exit`

@@ -62,6 +62,7 @@ var suites = []suite{
 	{"internal/test/e2e/page", []string{"status"}},
 	{"internal/test/e2e/outage", []string{"contrib/alerttest", "contrib/prometheus", "contrib/pgstore"}},
 	{"examples/dbaas", slices.Concat(exampleKit, []string{"clusters", "members/scripts"})},
+	{"examples/kubernetes", []string{"clusters", "members/scripts", "phonehome/localmachine", ":(exclude)clusters/*_test.go"}},
 	{"examples/operator", slices.Concat(exampleKit, []string{"contrib/kube"})},
 	{"examples/runners", slices.Concat(exampleKit, []string{"pool"})},
 	{"examples/sshfleet", []string{"contrib/sshboot"}},

@@ -17,7 +17,7 @@ const (
 
 	providers = "azure command ec2 gce hetzner libvirt openstack vastai vsphere"
 	contrib   = providers + " pgstore replicas kube"
-	all       = contrib + " alerttest agents phonehome provisiond cluster page outage dbaas operator runners sshfleet survive peers userbuild"
+	all       = contrib + " alerttest agents phonehome provisiond cluster page outage dbaas kubernetes operator runners sshfleet survive peers userbuild"
 )
 
 var files = map[string]string{
