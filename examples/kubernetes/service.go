@@ -100,7 +100,7 @@ func (s *Service) Put(ctx context.Context, name string, r Request) error {
 		pool.Members.Program.Env["CLUSTER"] = name
 		pool.Members.Needs = []provisioning.NodeGroupID{controlPlane}
 		pool.Members.After = []provisioning.NodeGroupID{controlPlane} // a kubelet must not be newer than an API server
-		pool.RetryPolicy.DrainTimeout = s.Tolerance // for a kubelet that ignores SIGTERM; the pods are gone by then
+		pool.RetryPolicy.DrainTimeout = s.Tolerance                   // for a kubelet that ignores SIGTERM; the pods are gone by then
 		groups[id] = pool
 	}
 	return s.Apply(ctx, name, clusters.Spec{Groups: groups})
