@@ -156,6 +156,11 @@ func (c *Controller) reportCheck(n *checkedNode, err error, now time.Time) {
 	if errors.Is(err, errNoChecker) {
 		// The provider of this node cannot check it, so its group should not wait for that.
 		n.leaveFirstRound()
+
+		// Nor can anything refute an accusation, so that needs no further report.
+		if why := c.driver.suspicion(n.key, c.checker.interval, now).unconfirmed; why != "" {
+			c.Deliver(Observation{Kind: NodeSuspected, Node: n.key.Node, Attempt: n.key.Attempt, Reason: why})
+		}
 	}
 	if neverReachedNode(err) || c.executor.ctx.Err() != nil {
 		return // The result says nothing about the node.
@@ -480,6 +485,9 @@ type suspicionState struct {
 	// not, so good checks withdraw such a suspicion only once it is no longer repeated.
 	isRecentReport bool
 
+	// unconfirmed is the reason of an accusation whose tolerance is over, and that has not been repeated since.
+	unconfirmed string
+
 	// isFirstToPass is true if no check has passed in the group of the node yet. If its failed checks
 	// are ignored for that reason, ignoredFor is its tolerance, and otherwise 0.
 	isFirstToPass bool
@@ -514,7 +522,12 @@ func (d *ClusterDriver) suspicion(key ExternalKey, interval time.Duration, now t
 	if !n.group.heedsFailedChecks() {
 		ignoredFor = n.tolerance()
 	}
+	var unconfirmed string
+	if loss.isAccusation() && loss.awaitsCheck() && loss.toleratedUntil().Due(driverNow) {
+		unconfirmed = loss.reason
+	}
 	return suspicionState{
+		unconfirmed:    unconfirmed,
 		isFirstToPass:  !n.group.rolloutState.checkHasPassed && n.group.tracker.want.template != nil,
 		ignoredFor:     ignoredFor,
 		suspected:      suspected,
