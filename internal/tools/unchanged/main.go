@@ -1,8 +1,9 @@
 // Unchanged prints the parts of the project whose tests with real servers or in real time CI can skip,
 // because neither the part nor its kit has changed since a commit that passed them.
 //
-//	unchanged -root DIR -since COMMIT
+//	unchanged -root DIR -since 'COMMIT [NAME=COMMIT]...'
 //
+// A part whose tests have passed on a later commit than the others is named with that commit.
 // The names go to standard output, for the Makefile's SKIP, and the reason for each decision
 // goes to standard error. If git cannot tell, as in a shallow clone, nothing is skipped.
 package main
@@ -27,6 +28,18 @@ type suite struct {
 }
 
 func (s suite) name() string { return path.Base(s.dir) }
+
+// commitIn returns the commit of a baseline that applies to the suite, or "".
+func (s suite) commitIn(baseline string) (commit string) {
+	for word := range strings.FieldsSeq(baseline) {
+		if own, isOwn := strings.CutPrefix(word, s.name()+"="); isOwn {
+			return own
+		} else if !strings.Contains(word, "=") {
+			commit = word
+		}
+	}
+	return commit
+}
 
 // The rest of the library is in no kit. Nearly every commit changes it, and the tests in
 // virtual time and those of provisiond, which always run, cover its use of these parts.
@@ -82,8 +95,9 @@ func main() {
 type checkout string
 
 // skippable returns the parts whose suites need not run, and writes each decision to log.
-func (c checkout) skippable(since string, log io.Writer) (names []string) {
+func (c checkout) skippable(baseline string, log io.Writer) (names []string) {
 	for _, s := range suites {
+		since := s.commitIn(baseline)
 		switch file, err := c.firstChange(since, append([]string{s.dir}, s.kit...)); {
 		case err != nil:
 			fmt.Fprintf(log, "%s: running all tests, because the comparison with %q failed: %v\n", s.name(), since, err)

@@ -131,6 +131,14 @@ func TestWhatCountsAsAChange(t *testing.T) {
 	}
 }
 
+func TestASuiteMayHaveALaterBaseline(t *testing.T) {
+	enterRepository(t)
+	apply(t, edit(source, "//one", "//two"), git("commit", "-a", "-m", "change"))
+	expectToRun(t, "base\nec2=HEAD", "phonehome")
+	apply(t, edit(source, "//one", "//three"))
+	expectToRun(t, "base\nec2=HEAD", "ec2 phonehome")
+}
+
 func TestEverythingRunsWithoutTheHistory(t *testing.T) {
 	enterRepository(t)
 	expectToRun(t, "base", "")
