@@ -18,6 +18,7 @@ import (
 type deployment struct {
 	*provider
 	t         *testing.T
+	program   string
 	lease     time.Duration
 	url       string // of the provider
 	primary   *server
@@ -34,24 +35,37 @@ type process struct {
 // underFaults runs the service through faults, tears its cluster down and checks the books.
 func underFaults(t *testing.T, lease time.Duration, faults func(d *deployment)) {
 	bothWays(t, func(t *testing.T, via route) {
-		d := &deployment{t: t, lease: lease, primary: newServer(t, "--fsync=off"), processes: map[int]process{},
-			provider: &provider{calls: map[int]int{}, live: map[provisioning.ExternalKey]bool{}, begun: map[provisioning.ExternalKey]bool{}}}
-		web := httptest.NewServer(d.provider)
-		t.Cleanup(web.Close)
-		d.url, d.address = web.URL, newWire(t, d.primary.port)
-		d.front = via(d.primary, d.address.port)
-		d.spawn()
-		d.spawn()
-		d.awaitWork()
+		d := deploy(t, "service", lease, via)
 		faults(d)
-		for _, p := range d.processes {
-			require.NoError(t, p.Process.Signal(syscall.SIGTERM))
-		}
-		for _, p := range d.processes {
-			require.NoError(t, p.Wait())
-		}
+		d.stop()
 		d.audit()
 	})
+}
+
+// deploy starts two processes of a program; see TestMain.
+func deploy(t *testing.T, program string, lease time.Duration, via route) *deployment {
+	d := &deployment{t: t, program: program, lease: lease, primary: newServer(t, "--fsync=off"), processes: map[int]process{},
+		provider: &provider{calls: map[int]int{}, live: map[provisioning.ExternalKey]bool{}, begun: map[provisioning.ExternalKey]bool{}}}
+	if program == "manager" {
+		d.estates = map[provisioning.RunID]*estate{}
+	}
+	web := httptest.NewServer(d.provider)
+	t.Cleanup(web.Close)
+	d.url, d.address = web.URL, newWire(t, d.primary.port)
+	d.front = via(d.primary, d.address.port)
+	d.spawn()
+	d.spawn()
+	d.awaitWork()
+	return d
+}
+
+func (d *deployment) stop() {
+	for _, p := range d.processes {
+		require.NoError(d.t, p.Process.Signal(syscall.SIGTERM))
+	}
+	for _, p := range d.processes {
+		require.NoError(d.t, p.Wait())
+	}
 }
 
 func (d *deployment) audit() {
@@ -63,6 +77,11 @@ func (d *deployment) audit() {
 	}
 	d.mu.Unlock()
 	leadOnce(d.t, Config{Pool: poolAt(d.t, d.front), Name: "fleet"}, provisioning.ControllerConfig{Backend: backend{sendTo(d.url)}}, (*provisioning.Controller).Teardown)
+	d.checkBooks()
+}
+
+// checkBooks follows the end of all machines.
+func (d *deployment) checkBooks() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.t.Logf("%d machines, %d controllers", len(d.live), d.terms)
@@ -75,7 +94,7 @@ func (d *deployment) audit() {
 
 func (d *deployment) spawn() {
 	network, log := newWire(d.t, d.front), new(bytes.Buffer)
-	c := exec.Command(os.Args[0], "service", urlOf(network.port), d.url, d.lease.String())
+	c := exec.Command(os.Args[0], d.program, urlOf(network.port), d.url, d.lease.String())
 	c.Stderr, c.SysProcAttr = log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	require.NoError(d.t, c.Start())
 	d.t.Cleanup(func() {

@@ -23,7 +23,8 @@ import (
 
 // call is what a process tells the provider.
 type call struct {
-	Kind     string // create or destroy; lead and tick are only for the test
+	Kind     string // create, destroy or the name of a hook; lead and tick are only for the test
+	Data     string // of the cluster, under a manager
 	Key      provisioning.ExternalKey
 	Repeated bool // the store knows of an earlier create
 	PID      int
@@ -94,6 +95,9 @@ type provider struct {
 	begun  map[provisioning.ExternalKey]bool // by a create that is no repetition
 	steady int                               // machines that were rented for that group
 	faults []string
+
+	estates  map[provisioning.RunID]*estate // nil unless the service has a manager
+	isEnding bool                           // the steady cluster may be deleted
 }
 
 func (p *provider) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
@@ -110,6 +114,9 @@ func (p *provider) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 func (p *provider) record(c call) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.estates != nil {
+		p.recordForHooks(c)
+	}
 	switch c.Kind {
 	case "lead":
 		p.leader, p.terms = c.PID, p.terms+1
@@ -123,7 +130,7 @@ func (p *provider) record(c call) {
 			p.faults = append(p.faults, fmt.Sprintf("the key %v was used again", c.Key))
 		}
 		for other, alive := range p.live {
-			if alive && other.Node == c.Key.Node && other != c.Key {
+			if alive && other.Run == c.Key.Run && other.Node == c.Key.Node && other != c.Key {
 				p.faults = append(p.faults, fmt.Sprintf("%v is rented beside %v", c.Key, other))
 			}
 		}
@@ -136,10 +143,11 @@ func (p *provider) record(c call) {
 
 // The test binary is also the service.
 func TestMain(m *testing.M) {
-	if len(os.Args) != 5 || os.Args[1] != "service" {
+	programs := map[string]func(database, provider, lease string) error{"service": runService, "manager": runManager}
+	if len(os.Args) != 5 || programs[os.Args[1]] == nil {
 		os.Exit(m.Run())
 	}
-	if err := runService(os.Args[2], os.Args[3], os.Args[4]); err != nil {
+	if err := programs[os.Args[1]](os.Args[2], os.Args[3], os.Args[4]); err != nil {
 		log.Fatal(err)
 	}
 }
