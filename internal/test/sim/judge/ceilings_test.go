@@ -80,6 +80,9 @@ var measured = map[string]measurement{
 	"WarmMachinesUnderACap":      {40, nil},
 	"WorkersThatNeedAHead/drawn": {200, counts{replacedHead: 23, slowCommand: 9, orphanedJob: 6, briefTrial: 2, failedFounding: 1, unseenFailure: 1}},
 
+	// These are two seeds together.
+	"Hooks": {150, counts{slowCommand: 12, unreplicatedWrite: 3, loneMember: 1, unstoredSuccess: 1}},
+
 	// These are eight seeds together.
 	"EveryKind": {2400, counts{briefTrial: 104, slowCommand: 68, lateDeath: 30, loneMember: 19, missedImage: 12, forgottenMember: 10, brokenMajority: 8, unseenFailure: 7, agedUnseen: 5, replacedSidecar: 5, replacedHead: 4, unreplicatedWrite: 3, disarmedMember: 2, doneWhileLeaving: 2, orphanedJob: 2, stuckShards: 2, unluckyTask: 2, unstoredSuccess: 2, brokenReplica: 1, drainInOutage: 1, headIsOff: 1}},
 

@@ -195,7 +195,7 @@ func (w *world) judgeProgress(g *group) {
 		g.stirredAt, g.gainedAt = w.now, w.now // that group is judged itself
 	}
 	steadyTime := time.Duration(g.spec.Rollout.MinReadySeconds) * time.Second // which is a step with a limit
-	if w.noteLeavers(g); g.count(w.isInFirstDrain) > 0 {
+	if w.noteLeavers(g); g.count(w.isInFirstDrain)+g.count(w.hasKnownJob) > 0 {
 		g.firstDrainAt = w.now
 	}
 	isFruitless := w.now-g.gainedAt > fruitlessTime && w.now-g.firstDrainAt > stillTime
@@ -307,7 +307,8 @@ func (w *world) runsTask() bool { return w.hasTask() && w.taskGroup().count(w.co
 // isAtStep reports whether a machine boots, sets up, copies, hands over, stops its command or drains.
 func (w *world) isAtStep(m *machine) bool {
 	vanishedInBoot := m.readyAt == 0 && slices.Contains(w.held, m) // which the service may learn only from its time limit
-	return vanishedInBoot || m.isBilled() && (m.seemsToBoot() || w.startsOrStopsCommand(m) || m.try != nil || m.draining || m.leaving)
+	leaves := m.draining || m.leaving || w.isWithHooks(m)
+	return vanishedInBoot || m.isBilled() && (m.seemsToBoot() || w.startsOrStopsCommand(m) || m.try != nil || leaves)
 }
 
 func (w *world) startsOrStopsCommand(m *machine) bool {

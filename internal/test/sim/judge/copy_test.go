@@ -144,7 +144,7 @@ func (c *staging) lowerCount(ctx context.Context, controller *provisioning.Contr
 }
 
 func (c *staging) log(method string, err error) {
-	c.world.post("copy", func() { c.world.logf("%s of the copy returns %v", method, err) })
+	c.world.post("copy "+method, func() { c.world.logf("%s of the copy returns %v", method, err) })
 }
 
 // judgeCall is called for each call that would change a machine or an agent.

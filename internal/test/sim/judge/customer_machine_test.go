@@ -32,6 +32,9 @@ type guest struct {
 	slot     int
 	isHidden bool // from the lists of the provider, although it is billed
 
+	isSick         bool // which only the hook Check can tell
+	seemsSickUntil time.Duration
+
 	phonedAt         time.Duration
 	fetched, program string // the commands of the last fetch and of the last start
 }
@@ -75,6 +78,9 @@ type sharedProvider struct{ homeProvider }
 func (b sharedProvider) CreateLease(ctx context.Context, req provisioning.CreateLeaseRequest) (result provisioning.CreateLeaseResult, err error) {
 	name := clusters.NameFromContext(ctx)
 	b.takeTurn("create " + req.Key.Token())
+	if b.hooks != nil && b.caller.leads() && !req.AdoptOnly {
+		b.judgeHookedRent(ctx, name, req.Key)
+	}
 	if name == judgedName {
 		return b.backend.CreateLease(ctx, req)
 	}
@@ -116,10 +122,7 @@ func (b sharedProvider) CreateLease(ctx context.Context, req provisioning.Create
 }
 
 func (w *world) rentGuest(name string, req provisioning.CreateLeaseRequest) *guest {
-	g := &guest{owner: w.customerNamed(name), role: role(req.Spec.GroupID), slot: req.Spec.Index}
-	if i := slices.IndexFunc(w.desk.customers, func(c *customer) bool { return c.run == req.Key.Run }); i >= 0 {
-		g.owner = w.desk.customers[i]
-	}
+	g := &guest{owner: w.customerOf(name, req.Key.Run), role: role(req.Spec.GroupID), slot: req.Spec.Index}
 	g.machine = &machine{key: req.Key, lease: provisioning.ProviderLeaseID(fmt.Sprintf("c%d-%d", g.owner.number, req.Key.Attempt) + req.Key.Token()[:6]),
 		index: 1, image: &image{name: req.Spec.Shape.Image}, createdAt: w.now, health: running}
 	g.header = http.Header{"Authorization": {"Bearer " + home.Credential(g.key)}}
@@ -172,19 +175,13 @@ func (b sharedProvider) ListMachines(ctx context.Context, run provisioning.RunID
 		b.takeTurn("list " + string(run))
 		var list []provisioning.Machine
 		err := b.callProvider(func() error {
-			list = b.listMachines()
-			for _, g := range b.desk.guests {
-				if b.listed(g.machine) && !g.isHidden {
-					list = append(list, provisioning.Machine{Lease: g.lease, Key: g.key, CreatedAt: epoch.Add(g.createdAt)})
-				}
-			}
+			list = b.listRun(run)
 			return nil
 		})
 		if err != nil {
 			yield(provisioning.Machine{}, err)
 			return
 		}
-		list = slices.DeleteFunc(list, func(m provisioning.Machine) bool { return m.Key.Run != run })
 		if clusters.NameFromContext(ctx) == judgedName {
 			b.noteList()
 		}
@@ -194,6 +191,16 @@ func (b sharedProvider) ListMachines(ctx context.Context, run provisioning.RunID
 			}
 		}
 	}
+}
+
+func (w *world) listRun(run provisioning.RunID) []provisioning.Machine {
+	list := w.listMachines()
+	for _, g := range w.desk.guests {
+		if w.listed(g.machine) && !g.isHidden {
+			list = append(list, provisioning.Machine{Lease: g.lease, Key: g.key, CreatedAt: epoch.Add(g.createdAt)})
+		}
+	}
+	return slices.DeleteFunc(list, func(m provisioning.Machine) bool { return m.Key.Run != run })
 }
 
 // runGuest is one interval of both scripts. No report is held, so an order takes up to an interval.

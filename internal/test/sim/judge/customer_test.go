@@ -93,6 +93,14 @@ func (w *world) customerNamed(name string) *customer {
 	return nil
 }
 
+// customerOf returns the customer of a run, even if the operator has yet to see it.
+func (w *world) customerOf(name string, run provisioning.RunID) *customer {
+	if i := slices.IndexFunc(w.desk.customers, func(c *customer) bool { return c.run == run }); i >= 0 {
+		return w.desk.customers[i]
+	}
+	return w.customerNamed(name)
+}
+
 func (w *world) presentCustomers() []*customer {
 	return slices.DeleteFunc(slices.Clone(w.desk.customers), func(c *customer) bool { return c.hasLeft })
 }
@@ -106,7 +114,7 @@ func (w *world) openCustomers() {
 func (w *world) welcome(s step) bool {
 	for _, name := range customerNames {
 		last := w.customerNamed(name)
-		if last != nil && (!last.isDeleted || w.desk.hasGuests(last)) {
+		if last != nil && (!last.isDeleted || w.desk.hasGuests(last) || w.estates[last.run].hasRemains()) {
 			continue
 		}
 		if last != nil {

@@ -120,7 +120,7 @@ type storage struct {
 }
 
 func (w *world) placeOfStore() provisioning.Place {
-	if w.doubting == nil || w.hasDefect(lacksPlace) {
+	if w.doubting == nil || w.hasDefect(lacksPlace) || w.hasHookDefect(hidesItsPlace) {
 		return provisioning.Place{}
 	}
 	return provisioning.Place{Location: fmt.Sprint("disk", w.storeMoves), BackupMark: w.backupMark}

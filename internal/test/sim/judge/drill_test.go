@@ -34,14 +34,23 @@ func playDrills(t *testing.T, drills []drill) {
 	}
 }
 
-func (d drill) play(t *testing.T) {
-	s, wanted := d.story, map[incident]int{}
+// wholeStory returns the story of a drill with its steps.
+func (d drill) wholeStory(t *testing.T) story {
+	s := d.story
 	s.steps, s.incidents = d.steps, maps.Clone(s.incidents)
 	for _, st := range d.steps {
-		if wanted[st.incident]++; st.act != nil {
+		if st.act != nil {
 			s.incidents[st.incident] = func(w *world, st step) bool { return st.act(w, st) }
 		}
 		require.Contains(t, s.incidents, st.incident)
+	}
+	return s
+}
+
+func (d drill) play(t *testing.T) {
+	s, wanted := d.wholeStory(t), map[incident]int{}
+	for _, st := range d.steps {
+		wanted[st.incident]++
 	}
 	var log strings.Builder
 	v := play(t, s, &log)

@@ -113,6 +113,11 @@ const (
 	outsideOutage  // the commands of workers exit, because something that they use is down
 	coincidence    // the last part of a coincidence is still to come
 	lateAddresses  // a new machine first pulls its image
+	failingEnsure  // each call of that hook goes wrong, and likewise for the next three
+	failingFinalize
+	failingDrain
+	failingCheck
+	lateCreates // those of Ensure
 	spells
 )
 
@@ -200,6 +205,7 @@ func (w *world) backUp() (restore func()) {
 		w.noteRestore(takenAt)
 		w.isMarkedRestore = isMarked
 		w.noteManagerRestore(takenAt)
+		w.noteHookRestore()
 	}
 }
 

@@ -76,6 +76,12 @@
 // One test runs the stories of clusters and tasks under a clusters.Manager. Other customers share its store, its backend and its
 // handler, and come, change and leave meanwhile. None of them may lose a machine or a disk, and each has to come to rest. After
 // the last deletion, no machine and no record of a cluster may be left.
+//
+// Another test gives that manager all four hooks, which fail, are not done, hang and panic, and whose creates may take effect
+// minutes later. Its store has a lease, and is also copied, moved and restored. Nothing that Ensure has made may outlast its
+// cluster or go while that lives, and no cluster with machines may get a second key. A machine needs a successful Ensure before its
+// create, and a healthy one needs the consent of Drain, or its deadline, before it is stopped. No hook may run on a copy, or on a
+// marked backup before Resume.
 package judge
 
 import (
@@ -238,7 +244,7 @@ func explain(t *testing.T, s story) {
 
 func TestProp_StoriesRepeat(t *testing.T) {
 	for stories, runs := range map[*rapid.Generator[story]]int{groupStories: 5, homeStories: 1, poolStories: 2, agentStories: 1, capStories: 1, routedStories: 1,
-		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 1, earlierScriptStories: 1, wayBackStories: 1, switchoverStories: 1, changeStories: 2, headStories: 2, taskStories: 3, boundStories: 1, queueStories(false): 1, queueStories(true): 1, doubtStories: 3, managerStories: 2, coincidenceStories: 2} {
+		namerStories: 1, imageStories(poolStories, flaky): 1, withReserve(poolStories): 1, clusterStories: 1, earlierScriptStories: 1, wayBackStories: 1, switchoverStories: 1, changeStories: 2, headStories: 2, taskStories: 3, boundStories: 1, queueStories(false): 1, queueStories(true): 1, doubtStories: 3, managerStories: 2, hookStories: 1, coincidenceStories: 2} {
 		for number := range cmp.Or(*storyCount, runs) {
 			var first, second strings.Builder
 			transcribe(t, stories.Example(number), &first)

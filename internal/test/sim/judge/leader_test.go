@@ -17,8 +17,8 @@ const (
 	hauntTime    = 5 * time.Minute  // from the waking of a former leader until somebody kills it
 )
 
-// deposal describes a process that has lost the run without noticing. Its store only fences: no
-// lease ends its context. Machines report to its successor.
+// deposal describes a process that has lost the run without noticing. Unless it has hooks, its store only
+// fences, and no lease ends its context. Machines report to its successor.
 type deposal struct {
 	wakesAt    time.Duration
 	storeHangs bool // instead of saying ErrFenced
@@ -31,6 +31,9 @@ func (w *world) freezeLeader(s step) bool {
 	}
 	p.deposed, p.fuse = &deposal{wakesAt: w.now + s.lasts, storeHangs: s.pick%2 == 0}, 0
 	w.process, w.former = nil, p
+	if p.endLease != nil {
+		w.after(takeoverTime, func() { spawn(func() { p.endLease(provisioning.ErrFenced) }) })
+	}
 	w.after(takeoverTime, w.start)
 	w.after(s.lasts, func() { w.logf("the former leader wakes up: %+v", *p.deposed) })
 	w.after(s.lasts+hauntTime, func() {

@@ -228,8 +228,11 @@ const (
 //     Only a task with a bound has a sidecar with a bad image, or harms its head. No task has outputs or keeps its machines.
 //   - Only the stories with doubts or coincidences have outages of hours in every kind of group, and a store that knows its place.
 //     A copy has one controller and no manager. It gets no report, lives for less than an hour, and its calls have no effect.
-//   - A manager has at most four clusters, and no secrets. Its store is never lost, copied or moved, and each backup has the judged
-//     cluster. The commands and the machines of the other customers never fail.
+//   - A manager has at most four clusters, and no secrets. Its store is never lost, and each backup has the judged cluster. It is
+//     copied or moved only if the manager has hooks. The commands and the machines of the other customers never fail.
+//   - The hooks keep the rules of the manual, and their cloud has unique names. A create takes effect within four minutes, and a
+//     process that has lost its lease sends none. Data does not change after the first Ensure. Check accuses only the machines of
+//     the other customers.
 //   - Of a scaler's rollout, the judge checks the canary, but not the rest of the budget.
 
 // accepts returns applies, and records that the story has met the limit.

@@ -30,7 +30,12 @@ const (
 	deletedAgain     incident = "deleted cluster that a restore brings back"
 	adoptedRun       incident = "cluster that is adopted after a restore"
 	resumedRestore   incident = "restore that Manager.Resume ends"
+
+	adoptedForFinalize incident = "cluster that is adopted only to be deleted"
 )
+
+// resumeDelay is how long the operator of a manager with hooks takes to call Resume, so that a hook has the time to run too early.
+const resumeDelay = 3 * time.Minute
 
 // A desk is what the operator of a manager knows outside of its store.
 type desk struct {
@@ -119,13 +124,27 @@ func (p *process) operateJudged() {
 		p.delete(judgedName, func() { p.told.teardown = true })
 	case !o.tearsDown && p.told.revision != revision:
 		spec := w.judgedSpec()
-		p.ask(judgedName, func() error { return w.heedRefusal(p.manager.Apply(p.ctx, judgedName, spec)) }, func() {
+		apply := p.applier(judgedName, c.RunID, spec)
+		p.ask(judgedName, func() error { return w.heedRefusal(apply()) }, func() {
 			w.verdict.seen[appliedSpec]++
 			p.told.revision, w.desk.storedRevision = revision, revision
 			w.after(0, w.operate)
 		})
 	}
 }
+
+// applier returns the request that passes a Spec on. After a restore, a service with hooks adopts the run, and passes its Data too.
+func (p *process) applier(name string, run provisioning.RunID, spec clusters.Spec) func() error {
+	w := p.world
+	if w.estates[run] == nil || !w.desk.isRestoring {
+		return func() error { return p.manager.Apply(p.ctx, name, spec) }
+	}
+	spec.Data = w.estates[run].key
+	return func() error { return mayPass(p.manager.Adopt(p.ctx, name, run, spec), adoptionErrors...) }
+}
+
+// adoptionErrors are those after which Adopt is worth repeating.
+var adoptionErrors = []error{clusters.ErrNotAdoptable, errExpired, provisioning.ErrThrottled, provisioning.ErrAmbiguous, provisioning.ErrNotStarted}
 
 func (p *process) delete(name string, done func()) {
 	p.ask(name, func() error { return mayPass(p.manager.Delete(p.ctx, name), provisioning.ErrUnclaimed) }, func() {
@@ -177,7 +196,8 @@ func (p *process) operateCustomers() {
 		}
 		hasAll = hasAll && !p.hasAsked[name] && !p.hasFormerRun(name)
 	}
-	if w.desk.isRestoring && hasAll && !p.isResumed {
+	isTooSoon := w.hooks != nil && w.now < p.startedAt+resumeDelay
+	if w.desk.isRestoring && hasAll && !p.isResumed && !isTooSoon {
 		p.resume()
 	}
 }
@@ -194,6 +214,9 @@ func (p *process) operateCustomer(c *customer) {
 	exists := !errors.Is(err, clusters.ErrNotFound)
 	if exists && c.run == "" && !p.hasFormerRun(c.name) {
 		c.run = stored.RunID
+	}
+	if e := w.estates[stored.RunID]; e != nil {
+		e.isLost = false
 	}
 	spec, revision := c.spec(w.cluster.defect), c.revision
 	if w.cluster.defect == swapsSpecs {
@@ -216,27 +239,42 @@ func (p *process) operateCustomer(c *customer) {
 			w.verdict.seen[deletedAgain]++
 		}
 		p.delete(name, func() { c.isDeleted = c.hasLeft })
+	case w.isLeftBehind(c):
+		p.adopt(c, spec, func() {
+			w.verdict.seen[adoptedForFinalize]++
+			w.after(0, w.operate)
+		})
 	case c.hasLeft:
 		p.reclaimForgotten(c)
 	case isStored:
 	case w.cluster.defect == dropsChanges && exists:
 		acknowledge()
 	case exists || c.run == "":
-		p.ask(c.name, func() error { return p.manager.Apply(p.ctx, c.name, spec) }, acknowledge)
+		p.ask(c.name, p.applier(c.name, c.run, spec), acknowledge)
 	default:
 		p.adopt(c, spec, acknowledge)
 	}
 }
 
-// adopt brings a cluster back that the store lacks. If none of its machines is left, it gets a new run.
+// adopt brings a cluster back that the store lacks. If it has no machines and no hook has been called for it, it gets a new run.
 func (p *process) adopt(c *customer, spec clusters.Spec, done func()) {
 	var hasNoMachine bool
+	e := p.world.estates[c.run]
+	if e != nil {
+		spec.Data = e.key
+	}
 	p.ask(c.name, func() error {
 		err := p.manager.Adopt(p.ctx, c.name, c.run, spec)
+		if e != nil && errors.Is(err, clusters.ErrNotFound) { // nothing has shown that the store is no copy
+			if err := p.manager.Claim(p.ctx); err != nil {
+				return errors.Join(errAskAgain, err)
+			}
+			err = p.manager.Adopt(p.ctx, c.name, c.run, spec)
+		}
 		if hasNoMachine = errors.Is(err, clusters.ErrNotFound); hasNoMachine {
 			return nil
 		}
-		return mayPass(err, clusters.ErrNotAdoptable, errExpired, provisioning.ErrThrottled, provisioning.ErrAmbiguous, provisioning.ErrNotStarted)
+		return mayPass(err, adoptionErrors...)
 	}, func() {
 		if hasNoMachine {
 			c.run, c.storedRevision = "", 0
@@ -245,6 +283,12 @@ func (p *process) adopt(c *customer, spec clusters.Spec, done func()) {
 		p.world.verdict.seen[adoptedRun]++
 		done()
 	})
+}
+
+// isLeftBehind reports whether a customer has left, and the restored store lacks the run whose remains Finalize has to remove.
+func (w *world) isLeftBehind(c *customer) bool {
+	e := w.estates[c.run]
+	return c.hasLeft && e.hasRemains() && e.isLost
 }
 
 // reclaimForgotten destroys the machines of a customer who has left, if the restored store knows nothing of their cluster.
@@ -261,6 +305,7 @@ func (p *process) reclaimForgotten(c *customer) {
 func (p *process) resume() {
 	w := p.world
 	p.isResumed = true
+	w.noteResume()
 	p.ask("all", func() error {
 		ctx, cancel := context.WithTimeout(p.ctx, 10*time.Minute)
 		defer cancel()

@@ -44,6 +44,10 @@ type managing struct {
 	isDying   bool            // it has been killed in a commit, and the goroutines of the other clusters have yet to block
 	hasAsked  map[string]bool // a request about the cluster with this name is open
 	isResumed bool            // Resume has been called
+
+	// These are nil without hooks.
+	endLease  context.CancelCauseFunc
+	openCalls map[string]bool
 }
 
 // startManager is the rest of world.start. settings are those of a single controller.
@@ -76,6 +80,9 @@ func (p *process) openManager(settings provisioning.ControllerConfig) {
 	require.NoError(w.t, err)
 	config := clusters.Config{Backend: customerBackend{p.home, w}, Store: sharedStore{p}, Logger: slog.New(slog.DiscardHandler),
 		Configure: func(name string, config *provisioning.ControllerConfig) { p.configure(name, config, settings) }}
+	if w.hooks != nil {
+		p.addHooks(&config)
+	}
 	p.opening = map[string]chan struct{}{}
 	spawn(func() { p.manager, err = clusters.Open(p.ctx, config) })
 	gates := p.opening
@@ -97,6 +104,9 @@ func (p *process) configure(name string, config *provisioning.ControllerConfig, 
 	config.StoreProbeInterval, config.CheckInterval, config.Tick = settings.StoreProbeInterval, settings.CheckInterval, settings.Tick
 	config.Go = func(call func()) { w.post("call of "+name, func() { spawn(call) }) }
 	config.Clock = customerClock{p, name}
+	if w.hasHookDefect(settlesAtOnce) {
+		config.SettleTime, config.Overlap = time.Second, time.Second
+	}
 	config.OnEvent = func(e provisioning.Event) { p.logCustomerEvent(name, e) }
 	if name == judgedName {
 		config.Backend, config.Clock, config.OnEvent, config.MaxInFlight = homeBackend{p.home, p}, p, p.onEvent, settings.MaxInFlight

@@ -55,6 +55,7 @@ type setting struct {
 	pool         *poolSetting              // nil unless a pool sizes the group
 	cluster      *clusterSetting           // nil unless the machines need each other
 	doubting     *doubtSetting             // nil unless the service may have cause to doubt itself
+	hooks        *hookSetting              // nil unless a manager has hooks
 	hasReserve   bool                      // at first; the poolSetting has its present size
 	setupTime    time.Duration             // for which cloud-init runs on a new machine, and postpones its stop
 	paced        bool                      // the queue is always full, and the finished jobs are counted
@@ -228,6 +229,9 @@ func (s story) String() string {
 	}
 	if s.cluster != nil {
 		fmt.Fprintf(&b, "cluster: %+v\n", *s.cluster)
+	}
+	if s.hooks != nil {
+		fmt.Fprintf(&b, "hooks: %+v\n", *s.hooks)
 	}
 	if s.hasTask() {
 		fmt.Fprintf(&b, "task: %+v\n", *s.cluster.task)

@@ -60,6 +60,12 @@ func (w *world) judgeGuestRent(g *guest) {
 // judgeGuestEnd is called for each order or call that ends a guest.
 func (w *world) judgeGuestEnd(g *guest, how string) {
 	w.logf("%v %s", g, how)
+	if g.isSick && !g.stopped && g.isAsWanted() && !g.owner.hasLeft {
+		w.verdict.seen[replacedAccused]++
+	}
+	if g.model.Ready && w.wasSeenUp(g) && !g.stopped && w.reachable(g.machine) {
+		w.judgeHookedStop(g.machine, g.role == quorumRole)
+	}
 	switch {
 	case g.mayEnd():
 		if g.heard && !g.stopped && !g.owner.hasLeft {
@@ -113,9 +119,11 @@ func (w *world) whyRestless(c *customer) string {
 		wanted += customerMembers
 	}
 	works := func(g *guest) bool {
-		return g.isAsWanted() && g.model.Running && !g.stopped && g.program == c.command()
+		return g.isAsWanted() && g.model.Running && !g.stopped && !g.isSick && g.program == c.command()
 	}
 	switch {
+	case w.isLeftBehind(c):
+		return "the store lacks it, and it has yet to be finalized"
 	case c.hasLeft && len(own) == 0 && (errors.Is(err, clusters.ErrNotFound) || w.customerNamed(c.name) != c):
 	case c.hasLeft, len(own) != wanted, slices.ContainsFunc(own, func(g *guest) bool { return !works(g) }), shown.Condition.State != conditions.Ready:
 		return fmt.Sprintf("it has %v, and is %s: %s", own, shown.Condition.State, shown.Condition.Message)
@@ -145,6 +153,7 @@ func (w *world) closeCustomers() {
 	}
 	w.operate()
 	w.awaitCustomers()
+	w.judgeRemains()
 	for _, g := range w.desk.guests {
 		w.charge(leakedMachine, "%v is left after its deletion", g)
 	}

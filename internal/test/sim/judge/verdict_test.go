@@ -105,6 +105,7 @@ type standing struct {
 	isBackOnRecord   bool // it is gone, and a restore has put it back into the store
 	leavesForSilence bool // it began to leave in an outage of the service, without another cause
 	wasOffInOutage   bool
+	isPastHooks      bool // its stop has been judged by the laws of the hooks
 }
 
 func (g *group) size() int { return g.spec.Count - len(g.spec.Except) }
@@ -234,6 +235,9 @@ func (w *world) judgeRent(m *machine) {
 // judgeLeaving judges the first call that is meant to end a machine.
 func (w *world) judgeLeaving(m *machine) {
 	w.noteLeavingInOutage(m)
+	if w.hooks != nil && w.owesDrain(m) {
+		w.judgeHookedStop(m, m.group.role == quorumRole)
+	}
 	if w.isHead(m) {
 		w.noteHeadLeaving(m)
 	}

@@ -90,7 +90,9 @@ func (w *world) judgeSlotWaits(e *provisioning.Explanation, wasUnexplained map[s
 			w.charge(overdueWait, "%v: %v", one, e)
 		}
 	}
-	isAsDesired := e.Ready && e.Intent == provisioning.Active && e.Leaving == "" && !e.Suspected() && e.AbsentSince.IsZero()
+	// A quorum has no budget that could replace a member early, so one with a notice is as desired until its last call.
+	stays := e.Leaving == "" || e.Stateful && e.Leaving == "noticed"
+	isAsDesired := e.Ready && e.Intent == provisioning.Active && stays && !e.Suspected() && e.AbsentSince.IsZero()
 	if isAsDesired || len(waits) > 0 {
 		return
 	}

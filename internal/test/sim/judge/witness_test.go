@@ -35,13 +35,22 @@ func (w *world) rentWitness(req provisioning.CreateLeaseRequest, image *image) *
 	if w.pool != nil {
 		w.judgeSpend(m)
 	}
-	if slices.ContainsFunc(w.witnesses, func(other *machine) bool { return !other.forgotten }) {
+	if slices.ContainsFunc(w.witnesses, func(other *machine) bool { return !other.forgotten && !w.isOfPausedCluster(other) }) {
 		w.charge(rentedTwice, "%v is rented beside the witnesses %v", m, w.witnesses)
 	}
 	w.leases[m.lease] = m
 	w.witnesses = append(w.witnesses, m)
 	w.after(25*time.Second, func() { w.runLoader(m) })
 	return m
+}
+
+// isOfPausedCluster reports whether a manager cannot end a witness. The other clusters do not wait for the end of that pause.
+func (w *world) isOfPausedCluster(witness *machine) bool {
+	p := w.process
+	return p != nil && p.manager != nil && slices.ContainsFunc(p.manager.Names(), func(name string) bool {
+		c, err := p.manager.Get(name)
+		return err == nil && c.RunID == witness.key.Run && c.Controller.Status().Paused
+	})
 }
 
 // runLoader asks for the rest of the script once in each interval. A witness must never get it.

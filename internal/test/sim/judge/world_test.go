@@ -55,6 +55,7 @@ type world struct {
 	deafness
 	switchboard
 	storage
+	outside
 	lastRestore
 	nextStart startSetting
 	system    jobSystem
@@ -106,6 +107,7 @@ func play(t *testing.T, s story, log io.Writer) verdict {
 			w.newImage(w.groups[i], sound)
 		}
 	}
+	w.outside = outside{hookRandom: s.generator(1153), estates: map[provisioning.RunID]*estate{}}
 	if s.isManaged() { // it draws the ID of each run
 		cryptotest.SetGlobalRandom(t, s.seed)
 	}
