@@ -24,7 +24,8 @@ func TestEachRemedyOfTheLibraryHasACommand(t *testing.T) {
 	s := &syncer{fleets: new(Fleets), term: &term{Manager: manager, store: new(secretstore.Store)}, tracked: new(tracked), object: new(anyObject)}
 	for _, r := range reasons.All() {
 		require.Contains(t, translations, library.Action(r.Action))
-		isCall := r.Func != "" && r != reasons.UsePhonehome // The operator lacks a Config.Phonehome.
+		// The operator lacks a Config.Phonehome, and has no action for the remedies that only hooks need.
+		isCall := r.Func != "" && r != reasons.UsePhonehome && r != reasons.Forget && r != reasons.SupplyData
 		isRestore := r == reasons.RestoreStore || r == reasons.RestoreIdentity
 		r.Func = ""
 		require.Equal(t, isCall || isRestore, s.translate(r, clusters.Cluster{}).command != "", r.Action)
