@@ -32,6 +32,14 @@ func (all records) remains() (run provisioning.RunID, withData []provisioning.No
 	return core.Root.Salvage(ofRun)
 }
 
+// hasRun reports whether the controller has stored anything.
+func (all records) hasRun() bool {
+	for range all.Load(context.Background()) {
+		return true
+	}
+	return false
+}
+
 // checkRepair reports whether the records of the controller are damaged, so that they have to be discarded. The error says
 // why spec cannot repair the cluster.
 func (c *cluster) checkRepair(ctx context.Context, spec Spec, all records) (discards bool, err error) {

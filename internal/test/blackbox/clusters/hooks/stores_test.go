@@ -72,6 +72,22 @@ func TestACopyCallsNoHook(t *testing.T) {
 	}
 }
 
+func TestACopyFromTheMiddleOfACreationGetsAnotherRun(t *testing.T) {
+	play(t, func(w *world) {
+		for steps := 1; len(w.Keys("cluster/")) == 0; steps++ { // The process ends as soon as the Spec is stored.
+			w.serve()
+			w.Disk.FailIn(steps, true)
+			require.Error(w.t, w.Put(name, clusters.Groups{"w": group(1)}))
+		}
+		require.Len(w.t, w.Keys("cluster/"), 1)
+
+		copied, err := w.openCopy(stagingURL, new(service).config(clusters.Config{})).Get(name)
+		require.NoError(w.t, err)
+		w.Start()
+		require.NotEqual(w.t, copied.RunID, w.now().RunID)
+	})
+}
+
 // Staging creates a cluster for its tests, and runs the restore of production.
 func TestACopyTakesNoRunWithoutMachines(t *testing.T) {
 	verify.Slow(t)
