@@ -9,7 +9,7 @@ require (
 	github.com/golang-jwt/jwt/v5 v5.5.0
 	github.com/google/go-github/v94 v94.0.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270110095412-924ddc204333
+	github.com/swactor/provisioning v0.0.0-20270110132301-9fda08e78b49
 )
 
 require (

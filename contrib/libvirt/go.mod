@@ -6,9 +6,9 @@ require (
 	github.com/digitalocean/go-libvirt v0.0.0-20261013170128-efbbdf578ac8
 	github.com/kdomanski/iso9660 v0.4.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270110095412-924ddc204333
+	github.com/swactor/provisioning v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270110132301-9fda08e78b49
 	golang.org/x/crypto v0.62.0
 )
 

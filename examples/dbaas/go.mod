@@ -30,10 +30,10 @@ require (
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/pgstore v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270110095412-924ddc204333
+	github.com/swactor/provisioning v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/pgstore v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270110132301-9fda08e78b49
 	pgregory.net/rapid v1.3.0
 )
 

@@ -15,11 +15,11 @@ replace github.com/swactor/provisioning/contrib/strictyaml => ../../contrib/stri
 require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/strictyaml v0.0.0-20270110095412-924ddc204333
+	github.com/swactor/provisioning v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/strictyaml v0.0.0-20270110132301-9fda08e78b49
 	golang.org/x/crypto v0.62.0
 )
 

@@ -28,22 +28,22 @@ require (
 	github.com/gophercloud/gophercloud/v2 v2.16.0
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/azure v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/command v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/ec2 v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/gce v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/github v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/hetzner v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/libvirt v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/openstack v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/pgstore v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/replicas v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/replicas/etcdtest v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/vastai v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/vsphere v0.0.0-20270110095412-924ddc204333
+	github.com/swactor/provisioning v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/azure v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/command v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/ec2 v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/gce v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/github v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/hetzner v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/libvirt v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/openstack v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/pgstore v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/replicas v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/replicas/etcdtest v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/vastai v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/vsphere v0.0.0-20270110132301-9fda08e78b49
 	github.com/vmware/govmomi v0.56.2
 	go.etcd.io/etcd/client/v3 v3.7.5
 	golang.org/x/crypto v0.62.0

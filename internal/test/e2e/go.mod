@@ -24,17 +24,17 @@ require (
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/prometheus/client_golang v1.25.0
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/alerttest v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/command v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/ec2 v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/gce v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/pgstore v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/replicas v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/replicas/etcdtest v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270110095412-924ddc204333
+	github.com/swactor/provisioning v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/alerttest v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/boltstore v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/command v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/ec2 v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/gce v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/pgstore v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/prometheus v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/replicas v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/replicas/etcdtest v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270110132301-9fda08e78b49
 	go.etcd.io/etcd/client/v3 v3.7.5
 	golang.org/x/crypto v0.62.0
 	google.golang.org/api v0.319.0

@@ -6,7 +6,7 @@ replace github.com/swactor/provisioning => ../../../..
 
 require (
 	github.com/go-logr/logr v1.4.4
-	github.com/swactor/provisioning v0.0.0-20270110095412-924ddc204333
+	github.com/swactor/provisioning v0.0.0-20270110132301-9fda08e78b49
 	k8s.io/apimachinery v0.38.0
 	k8s.io/client-go v0.38.0
 	sigs.k8s.io/controller-runtime v0.25.3

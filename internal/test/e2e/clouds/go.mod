@@ -65,12 +65,12 @@ replace github.com/swactor/provisioning/contrib/command => ../../../../contrib/c
 
 require (
 	github.com/stretchr/testify v1.12.1
-	github.com/swactor/provisioning v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/command v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/ec2 v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/gce v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/hetzner v0.0.0-20270110095412-924ddc204333
-	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270110095412-924ddc204333
+	github.com/swactor/provisioning v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/command v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/ec2 v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/gce v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/hetzner v0.0.0-20270110132301-9fda08e78b49
+	github.com/swactor/provisioning/contrib/sshboot v0.0.0-20270110132301-9fda08e78b49
 	golang.org/x/oauth2 v0.38.0
 	google.golang.org/api v0.319.0
 )
