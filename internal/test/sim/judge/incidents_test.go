@@ -113,7 +113,7 @@ const (
 	outsideOutage  // the commands of workers exit, because something that they use is down
 	coincidence    // the last part of a coincidence is still to come
 	lateAddresses  // a new machine first pulls its image
-	failingEnsure  // each call of that hook goes wrong, and likewise for the next three
+	failingEnsure  // each call of Ensure fails, hangs or panics; the next three are for the other hooks
 	failingFinalize
 	failingDrain
 	failingCheck
